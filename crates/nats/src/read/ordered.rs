@@ -1,6 +1,6 @@
 //! Reads a stream in order with bounded memory, through a temporary pull consumer, and checks its deliveries for gaps.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::select_all;
 
@@ -222,10 +222,10 @@ async fn consume(
 ) -> Result<(Puller, u64), ReadError> {
     let deliver_policy = match start {
         Start::At(seq) => DeliverPolicy::ByStartSequence { start_sequence: seq.max(1) },
-        Start::After(time) => match time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(time) + 1) {
-            Ok(start_time) => DeliverPolicy::ByStartTime { start_time },
-            Err(_) => DeliverPolicy::New,
-        },
+        Start::After(time) => {
+            let start_time = UNIX_EPOCH + Duration::from_nanos(time) + Duration::from_nanos(1);
+            DeliverPolicy::ByStartTime { start_time: start_time.into() }
+        }
         Start::Last => DeliverPolicy::Last,
     };
     // The consumers of a work-queue or interest stream must inherit its number of replicas (`num_replicas` 0).

@@ -3,12 +3,11 @@
 #![expect(clippy::indexing_slicing, reason = "the indexes are search results")]
 
 use std::borrow::Cow;
+use std::time::UNIX_EPOCH;
 
 use data_encoding::BASE64;
 use rhio_core::codec::decimal;
 use serde::{Deserialize, Serialize, Serializer};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::{ErrorBody, ResponseError, check_responders};
 use crate::connection::protocol::headers::{self, CRLF, VERSION};
@@ -174,5 +173,5 @@ fn split_added(block: &[u8]) -> Option<(&[u8], [&[u8]; 4])> {
 
 /// An RFC 3339 timestamp, in nanoseconds since the Unix epoch.
 pub(crate) fn parse_time(text: &str) -> Option<u64> {
-    u64::try_from(OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos()).ok()
+    rhio_dates::parse_rfc3339(text)?.duration_since(UNIX_EPOCH).ok()?.as_nanos().try_into().ok()
 }
