@@ -9,7 +9,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::receipts::format::Receipt;
-use rhio_replication::receipts::audit::{AUDIT_TIMEOUT, AuditProgress, AuditResult, Auditor, Audits, Request};
+use rhio_replication::receipts::audit::{AUDIT_TIMEOUT, AuditProgress, Auditor, Audits, Request};
 use rhio_replication::receipts::chain::{ChainCheck, LogState};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use rhio_replication::status::text::counted;
@@ -89,15 +89,10 @@ impl Evidence {
     }
 }
 
-/// An earlier release could take a moved object for a deleted one.
-fn keeps_moved(result: &AuditResult) -> bool {
-    result.knows_moves || !result.follows_deletes
-}
-
 /// The nodes whose audit counts, each with its time.
 fn audited(audits: &Audits) -> BTreeMap<PublicKey, Instant> {
     let recent = audits.0.iter().filter_map(|(node, progress)| match progress {
-        AuditProgress::Audited(result, at) if keeps_moved(result) && at.elapsed() < MAX_AUDIT_AGE => Some((*node, *at)),
+        AuditProgress::Audited(result, at) if result.keeps_moved && at.elapsed() < MAX_AUDIT_AGE => Some((*node, *at)),
         _ => None,
     });
     recent.collect()
@@ -177,8 +172,8 @@ fn check_refusals(rule: &Rule, audits: &Audits) -> Result<()> {
     for Node { name, key } in &rule.nodes {
         match key.and_then(|key| audits.0.get(&key)) {
             Some(AuditProgress::Failed(reason)) => bail!("node '{name}' cannot confirm its copies: {reason}"),
-            Some(AuditProgress::Audited(result, _)) if !keeps_moved(result) => {
-                bail!("node '{name}' could follow a move as a delete; upgrade it, or set 'deletes: keep' there")
+            Some(AuditProgress::Audited(result, _)) if !result.keeps_moved => {
+                bail!("node '{name}' would replace a moved object whose name is used again; upgrade it to 0.7")
             }
             _ => {}
         }

@@ -14,8 +14,8 @@ use rhio_core::backoff::Backoff;
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
 use rhio_core::receipts::format::Receipt;
-use rhio_net::protocol::receipts::{AUDIT_REQUEST, AUDIT_RESPONSE, CAPABILITY, MAX_AUDIT_LEN};
-use rhio_net::{Connection, StreamError, rpc};
+use rhio_net::protocol::receipts::{AUDIT_REQUEST, AUDIT_RESPONSE, MAX_AUDIT_LEN};
+use rhio_net::{StreamError, rpc};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -94,9 +94,12 @@ pub struct AuditResult {
     pub lost: u64,
     /// Whether an audited subscription applies the author's deletes.
     pub follows_deletes: bool,
-    /// Whether the subscriber tells a moved object from a deleted one. Earlier releases do not.
+    /// Whether the subscriber tells a moved object from a deleted one. An author on 0.6 requires that.
     #[serde(default)]
-    pub knows_moves: bool,
+    knows_moves: bool,
+    /// Whether it also keeps a moved object when its key is written again. Releases before 0.7 do not.
+    #[serde(default)]
+    pub keeps_moved: bool,
     /// Where the subscriber writes, if the request had `identify`. Releases before 0.5 describe none.
     #[serde(default)]
     destinations: Vec<Destination>,
@@ -125,7 +128,7 @@ impl AuditResult {
         let next_version = now_micros();
         let own = cx.receipts.signed_by(cx.me, author);
         let versions = own.iter().map(|receipt| (name(receipt), receipt.claim().version)).collect();
-        Self { lost, follows_deletes, knows_moves: true, destinations, versions, next_version }
+        Self { lost, follows_deletes, knows_moves: true, keeps_moved: true, destinations, versions, next_version }
     }
 
     fn min_version(&self, receipt: &Receipt) -> u64 {
@@ -215,7 +218,7 @@ async fn audit(
         // count. Retry then: it learns its previous versions from the author, over the stream that exchanges receipts.
         let is_monotonic =
             |result: &AuditResult| known.iter().all(|receipt| receipt.claim().version <= result.min_version(receipt));
-        match timeout(AUDIT_TIMEOUT, request_audit(&connection, request)).await.unwrap_or(Err(StreamError::Timeout)) {
+        match timeout(AUDIT_TIMEOUT, rpc::call(&connection, request)).await.unwrap_or(Err(StreamError::Timeout)) {
             Ok(Response::Audited(result)) if is_monotonic(&result) => {
                 let audited = Instant::now();
                 // This fails if the node may share a destination with another, and so holds no separate copy.
@@ -234,11 +237,4 @@ async fn audit(
         }
         sleep(backoff.next_delay()).await;
     }
-}
-
-async fn request_audit(connection: &Connection, request: &Request) -> Result<Response, StreamError> {
-    if !connection.supports(CAPABILITY).await {
-        return Err(StreamError::Unexpected);
-    }
-    rpc::call(connection, request).await
 }
