@@ -168,7 +168,7 @@ impl BucketSubscription {
             configured: Selection::of(&entry.fetch, me),
             pins: Pins::new(status.state_key()),
             deletes: entry.deletes,
-            guards_overwrites: entry.holds_overwrites,
+            guards_overwrites: entry.holds_overwrites(),
             mirror: entry.mirror.then(MirrorState::default),
             exclusive: entry.exclusive,
             requires_valid: entry.requires_valid,
@@ -205,7 +205,7 @@ impl BucketSubscription {
             && self.keys == KeyMap::of(entry)
             && self.delta == entry.delta
             && self.deletes == entry.deletes
-            && self.guards_overwrites == entry.holds_overwrites
+            && self.guards_overwrites == entry.holds_overwrites()
             && self.exclusive == entry.exclusive
             && self.requires_valid == entry.requires_valid
             && self.commit_markers == entry.commit_markers

@@ -267,8 +267,8 @@ pub struct SubscribeBucket {
     pub author: PeerRef,
     /// Whether the author's deletes are replicated.
     pub deletes: Deletes,
-    /// A mass overwrite waits for confirmation.
-    pub holds_overwrites: bool,
+    /// What the entry states about mass overwrites. [`holds_overwrites`](Self::holds_overwrites) adds the default.
+    pub hold_overwrites: Option<bool>,
     /// Edits and deletes of copies reach the originals, in both directions.
     pub mirror: bool,
     /// No application writes a key while rhio writes or deletes it.
@@ -290,6 +290,16 @@ pub struct SubscribeBucket {
 }
 
 impl SubscribeBucket {
+    /// Whether a mass overwrite waits for confirmation.
+    pub fn holds_overwrites(&self) -> bool {
+        self.hold_overwrites.unwrap_or(self.mirror || self.backup_prefix.is_some())
+    }
+
+    /// Whether it moves the old parts aside when a job overwrites its folder.
+    pub fn sets_replaced_parts_aside(&self) -> bool {
+        self.deletes == Deletes::Keep && self.commit_markers.as_ref().is_none_or(|patterns| !patterns.is_empty())
+    }
+
     /// The local bucket, and what all of the subscription's keys in it start with.
     pub fn destination(&self) -> Option<(String, String)> {
         Some((self.local_bucket.clone()?, format!("{}{}", self.local_prefix, self.prefix)))

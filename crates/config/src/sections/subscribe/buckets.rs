@@ -124,7 +124,7 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeBucket)> {
     } else if mirror && !local_prefix.is_empty() {
         MIRROR.problem(&table, "needs the same keys at both sites, expected no \"local_prefix\"".into());
     }
-    let holds_overwrites = OVERWRITES.get(&table).unwrap_or(mirror || backup_prefix.is_some());
+    let hold_overwrites = OVERWRITES.get(&table);
     let exclusive = EXCLUSIVE.value(&table);
     let delta = DELTA.value(&table);
     let paused = PAUSED.value(&table);
@@ -139,7 +139,7 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeBucket)> {
         fetch: fetch?,
         author: author?,
         deletes,
-        holds_overwrites,
+        hold_overwrites,
         mirror,
         exclusive,
         prefix,

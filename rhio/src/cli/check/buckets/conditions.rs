@@ -49,8 +49,7 @@ impl Entry {
         let (bucket, prefix) = entry.destination().filter(|_| !entry.exclusive)?;
         let has_site_role = entry.mirror && config.subscribe.streams.iter().any(|streams| streams.mirror);
         let deletes = entry.deletes == Deletes::Follow && !has_site_role || matches!(entry.fetch, Fetch::Shard { .. });
-        let has_markers = entry.commit_markers.as_ref().is_none_or(|patterns| !patterns.is_empty());
-        let replaces_parts = entry.deletes == Deletes::Keep && has_markers;
+        let replaces_parts = entry.sets_replaced_parts_aside();
         Some(Self { section: "subscribe.s3_buckets", bucket, prefix, writes: true, deletes, replaces_parts })
     }
 }
