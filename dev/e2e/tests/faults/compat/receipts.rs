@@ -1,33 +1,29 @@
-//! Receipts beside `1b73891` nodes, which neither send nor accept them.
+//! `move` does not count the receipts of a node on 0.6.
 
-use common::buckets::Kind;
-use common::{finish, publish, start, wait_for_records};
+use common::buckets::{Kind, keys, put, wait_for_object, wait_until_gone};
+use common::{SOON, entries, finish, start};
+use serde_json::json;
 
-use crate::compat::versions::Version::{Current, V0_2};
-use crate::compat::versions::cluster;
+use crate::compat::versions::Version::{Current, V0_6};
+use crate::compat::versions::{cluster, switch};
 
 #[tokio::test]
-#[ignore = "needs the released binary: make test-release"]
-async fn an_old_peer_replicates_and_shows_as_not_supporting_receipts() {
-    let (mut new, mut old) = tokio::join!(cluster("new", Kind::Folder, Current), cluster("old", Kind::Folder, V0_2));
-    testkit::link(&mut new, &mut old);
-    for (cluster, subject) in [(&mut new, "s.new"), (&mut old, "s.old")] {
-        cluster.create_stream("S", &["s.>"]).await;
-        cluster.publish(subject, "S");
-        publish(cluster, subject, &[], "first").await;
-    }
-    new.subscribe("s.old", "S", &old);
-    old.subscribe("s.new", "S", &new);
-    start(&mut new, &mut old).await;
-    tokio::join!(wait_for_records(&new, "S", 2), wait_for_records(&old, "S", 2));
+#[ignore = "needs the released binary: make test-compat"]
+async fn an_original_stays_until_its_hub_keeps_reused_names() {
+    let (mut edge, mut hub) = tokio::join!(cluster("edge", Kind::Folder, Current), cluster("hub", Kind::Folder, V0_6));
+    tokio::join!(edge.create_bucket("out"), hub.create_bucket("inbox"));
+    let publication = json!({"bucket": "out", "move": {"nodes": ["hub"]}});
+    let subscription = json!({"node": "edge", "remote_bucket": "out", "local_bucket": "inbox"});
+    entries::configure(&mut edge, &[&hub], &json!({"publish": {"s3_buckets": [publication]}}));
+    entries::configure(&mut hub, &[&edge], &json!({"subscribe": {"s3_buckets": [subscription]}}));
+    edge.rhio.allow_event("move-blocked");
+    put(&edge, "out", "0001.JPG", "picture").await;
+    start(&mut edge, &mut hub).await;
+    wait_for_object(&hub, "inbox", "0001.JPG", b"picture").await;
+    edge.rhio.wait_for_text("upgrade it to 0.7", SOON).await;
+    assert_eq!(keys(&edge, "out").await, ["0001.JPG"]);
 
-    assert!(new.rhio.cli_ok(&["receipts"]).await.contains("receipts not supported"));
-    let wait = new.rhio.cli(&["wait", "S", "--node", &old.rhio.public_key(), "--timeout", "1h"]).await;
-    assert_eq!(wait.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&wait.stderr).contains("receipts not supported"));
-
-    publish(&old, "s.old", &[], "second").await;
-    wait_for_records(&new, "S", 3).await;
-    // The old node would have logged a protocol violation for any new frame.
-    finish(new, old).await;
+    switch(&mut hub, Current).await;
+    wait_until_gone(&edge, "out", "0001.JPG").await;
+    finish(edge, hub).await;
 }
