@@ -29,7 +29,7 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a missed object is listed. It can never be replicated, so only time clears it.
 const MISSED_WINDOW: Duration = Duration::from_secs(15 * 60);
 /// A race is reported after this many failures, which take about 30 s.
-const QUIET_RETRIES: u32 = 5;
+pub(super) const QUIET_RETRIES: u32 = 5;
 
 /// Lists commit markers (objects such as `_SUCCESS`) that wait for their data, and missed objects, which the author
 /// deleted before they arrived.

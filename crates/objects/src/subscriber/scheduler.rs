@@ -51,6 +51,8 @@ mod transfer;
 const MAX_EXPEDITED: usize = 4;
 /// The same with tiny objects, which wait for no larger one, live or not.
 const MAX_EXPEDITED_WITH_TINY: usize = 2 * MAX_EXPEDITED;
+/// Completed transfers that may wait for the bucket's stamp beyond the limit.
+const MAX_UNSTAMPED: usize = 1024;
 
 /// Whether the subscription writes. It follows the catalog in every state.
 enum State {
@@ -105,6 +107,8 @@ pub struct Scheduler<'a> {
     pub live: LiveQueue,
     /// The live and tiny objects in flight that have overtaken the queue. They do not count against the limit either.
     expedited: HashSet<ObjectKey>,
+    /// The transfers in flight that only wait for the bucket's stamp.
+    unstamped: HashSet<ObjectKey>,
     /// How many catalog entries must arrive before the first transfer, once the provider has announced its catalog.
     history: Option<u64>,
     /// Tracks the objects that the source replaces faster than they can be transferred.
@@ -129,6 +133,7 @@ impl<'a> Scheduler<'a> {
             gated: Default::default(),
             live: LiveQueue::default(),
             expedited: HashSet::new(),
+            unstamped: HashSet::new(),
             history: None,
             churn: Default::default(),
             notices: Default::default(),
@@ -169,7 +174,7 @@ impl<'a> Scheduler<'a> {
         let oldest_epoch = catalog.copies().next().map_or(0, |copy| copy.descriptor.epoch);
         let plan = &mut catalog.plan;
         self.release_markers(plan);
-        self.expedited.retain(|key| self.in_flight.contains_key(key));
+        self.expedited.retain(|key| self.in_flight.contains_key(key) && !self.unstamped.contains(key));
         let has_moves = self.moves != Moves::Never;
         // Backups and a mirror's refill already keep what a source loses by going back in time.
         let keeps_newer = subscription.keys.backup_prefix.is_none() && subscription.mirror.is_none();
@@ -187,11 +192,12 @@ impl<'a> Scheduler<'a> {
                 plan.postpone(key, entry, now_millis());
                 continue;
             }
-            // A part that has moved cannot be told from one that a job has replaced.
-            let completes = plan.completed_folder(key).filter(|_| !has_moves);
+            let completes = plan.completed_folder(key).filter(|_| subscription.has_bucket());
             let is_old_part =
                 |folder: &str, part: &ObjectKey| part.as_str().starts_with(folder) && !plan.may_list(part);
-            if completes.is_some_and(|folder| self.in_flight.keys().any(|part| is_old_part(folder, part))) {
+            if completes.is_some_and(|folder| self.in_flight.keys().any(|part| is_old_part(folder, part)))
+                || plan.awaits_marker(key)
+            {
                 plan.postpone(key, entry, now_millis());
                 continue;
             }
@@ -229,6 +235,8 @@ impl<'a> Scheduler<'a> {
                     withdrawn: plan.withdrawn_markers(key),
                     additions: Arc::clone(&self.additions),
                     is_completion: completes.is_some(),
+                    has_moves,
+                    is_overdue: plan.failures(key) >= missing::QUIET_RETRIES,
                 },
                 rejection: put.and_then(|put| self.expected_rejection(plan, key, put.size)),
                 is_volatile: attempt.is_some_and(VersionAttempt::needs_single_request),
@@ -278,7 +286,8 @@ impl<'a> Scheduler<'a> {
 
     /// The plan's next task within the limit, or else one that may exceed it.
     fn next_task(&mut self, plan: &mut TransferPlan) -> Option<(Task, Priority)> {
-        if self.in_flight.len() < self.concurrency.limit() + self.gated.len() + self.expedited.len()
+        let exempt = self.gated.len() + self.expedited.len() + self.unstamped.len().min(MAX_UNSTAMPED);
+        if self.in_flight.len() < self.concurrency.limit() + exempt
             && let Some(task) = plan.next(now_millis())
         {
             let priority = if self.live.take(task.entry()) { Priority::Live } else { Priority::History };
@@ -398,6 +407,12 @@ impl<'a> Scheduler<'a> {
                 self.moves = Box::pin(record_moves(self.destination, self.moves)).await?;
                 false
             }
+            Event::Completed(completed) if completed.unstamped.is_some() => {
+                self.gated.remove(completed.task.key());
+                self.unstamped.insert(completed.task.key().clone());
+                self.transfers.spawn(completed.stamp(Arc::clone(self.destination)));
+                false
+            }
             Event::Completed(completed) => self.complete(*completed, catalog).await?,
             Event::Repaired(checked) => {
                 self.repairs.complete(*checked)?;
@@ -409,10 +424,11 @@ impl<'a> Scheduler<'a> {
                 // A multipart upload keeps its checkpoint, as after a crash.
                 self.transfers.abort_all();
                 while let Some(joined) = self.transfers.join_next().await {
-                    if let Ok(completed) = joined {
+                    if let Ok(completed @ Completed { unstamped: None, .. }) = joined {
                         self.complete(completed, catalog).await?;
                     }
                 }
+                self.unstamped.clear();
                 self.in_flight
                     .drain()
                     .for_each(|(key, transfer)| catalog.plan.postpone(&key, transfer.entry, now_millis()));
@@ -446,12 +462,13 @@ impl<'a> Scheduler<'a> {
 
     /// Records a result in the plan and the status. Returns whether it was a success.
     async fn complete(&mut self, completed: Completed, catalog: &mut LocalCatalog) -> Result<bool, SubscribeError> {
-        let Completed { task, outcome, has_fetched, has_advanced } = completed;
+        let Completed { task, outcome, has_fetched, has_advanced, .. } = completed;
         let key = task.key();
         let entry = task.entry();
         let subscription = &*self.destination.subscription;
         self.in_flight.remove(key);
         self.gated.remove(key);
+        self.unstamped.remove(key);
         match outcome {
             Ok(outcome) => {
                 // Otherwise the key's status is about a newer entry.

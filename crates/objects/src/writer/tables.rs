@@ -3,16 +3,15 @@
 //! The old marker leaves before the first new object is stored, and the old parts before the new marker is. Both go to the
 //! [folder of replaced parts](aside::replaced_folder). The parts are found by a listing, so nothing has to be remembered.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Listed, Object, WriteKind};
+use rhio_blobs::bucket::{BucketError, Condition, Object, WriteKind};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
+use rhio_core::objects::subscriber::transfer_plan::WithdrawnMarker;
+use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
@@ -22,24 +21,30 @@ use super::destination::Destination;
 use super::only_copies::{self, Expendable};
 use super::{adoption, aside};
 use crate::bucket::{is_denied_by_policy, is_replica_of};
-use crate::subscription::queries::QUERY_TIMEOUT;
 use crate::transfer::error::TransferError;
+use parts::{Fate, Run};
 
-/// How long one listing that has found no replaced part stands for the next parts of a directory.
-const ADDITION_TTL: Duration = Duration::from_secs(5);
+mod moved_parts;
+mod parts;
 
-/// When a job was last found to only add to a directory, below a marker that may not be deleted. Locked while a marker is
+/// The cache of additions is cleared when it has this many entries.
+const MAX_ADDITIONS: usize = 1000;
+
+/// For markers that may not be deleted, the entry of a next version whose job only adds parts. Locked while a marker is
 /// withdrawn.
-pub type Additions = Arc<Mutex<HashMap<(ObjectKey, String), Instant>>>;
+pub type Additions = Arc<Mutex<HashMap<ObjectKey, u64>>>;
 
 /// What has to leave before an object is stored. Keys are the author's.
 #[derive(Default)]
 pub struct TableChanges {
-    /// The markers above the object that the author has withdrawn.
-    pub withdrawn: Vec<ObjectKey>,
+    pub withdrawn: Vec<WithdrawnMarker>,
     pub additions: Additions,
     /// The object is the `_SUCCESS` of a folder that may have replaced parts.
     pub is_completion: bool,
+    /// An author has moved objects to this destination.
+    pub has_moves: bool,
+    /// The object has waited so long that the status has to show why.
+    pub is_overdue: bool,
 }
 
 /// Where a withdrawn marker waits for its successor. Its time there is earlier than that of every new part.
@@ -54,32 +59,37 @@ fn is_refusal(error: &TransferError) -> bool {
 }
 
 impl TableChanges {
-    /// `part` is the object's local key. If a marker may not be deleted, a job that only adds parts goes on. One that replaces
-    /// parts fails with that refusal, and its folder stays as it was.
+    /// If a marker may not be deleted, the parts wait until the catalog has the whole job. One that only adds parts then goes
+    /// on. One that replaces parts fails with that refusal, and its folder stays as it was.
     pub async fn withdraw_markers(
         &self,
         destination: &Destination,
-        part: &ObjectKey,
         stop: &CancellationToken,
     ) -> Result<(), TransferError> {
-        for marker in &self.withdrawn {
-            let Ok(marker) = destination.subscription.keys.local(marker) else { continue };
+        for WithdrawnMarker { key, successor } in &self.withdrawn {
+            let Ok(marker) = destination.subscription.keys.local(key) else { continue };
             let Some(stored) = destination.bucket().head(&marker).await? else { continue };
             let mut additions = self.additions.lock().await;
-            additions.retain(|_, found| found.elapsed() < ADDITION_TTL);
-            let place = (marker.clone(), directory(part).to_owned());
-            if additions.contains_key(&place) {
+            if additions.get(key).is_some_and(|entry| Some(*entry) == *successor) {
                 continue;
             }
-            match withdraw(destination, &marker, stop).await {
-                Err(error) if is_refusal(&error) => {
-                    if (Table { destination, marker: &marker }).has_old_parts(stored.modified, part).await? {
-                        return Err(error);
-                    }
-                    additions.insert(place, Instant::now());
-                }
-                withdrawn => withdrawn?,
+            let refusal = match withdraw(destination, &marker, stop).await {
+                Err(error) if is_refusal(&error) => error,
+                Err(error) => return Err(error),
+                Ok(()) => continue,
+            };
+            let Some(successor) = successor else {
+                let running = TransferError::Retry("the job that writes its folder has not ended");
+                return Err(if self.is_overdue { refusal } else { running });
+            };
+            let run = Run::examine(destination, &marker, Some(stored.modified), self.has_moves).await?;
+            if run.replaces_parts().await? {
+                return Err(refusal);
             }
+            if additions.len() >= MAX_ADDITIONS {
+                additions.clear();
+            }
+            additions.insert(key.clone(), *successor);
         }
         Ok(())
     }
@@ -110,131 +120,66 @@ pub struct Table<'a> {
     pub destination: &'a Destination,
     /// The marker's local key.
     pub marker: &'a ObjectKey,
-}
-
-/// One page of the table at the destination.
-struct Parts {
-    listed: Vec<Listed>,
-    /// Those that the catalog lacks.
-    unlisted: Vec<Listed>,
-    is_catalog_complete: bool,
-    next: Option<String>,
-}
-
-/// What a job has done to its table.
-#[derive(Default)]
-struct Run {
-    /// It has left earlier parts in place.
-    is_addition: bool,
-    /// The directories with parts that the catalog lists.
-    directories: BTreeSet<String>,
-    has_unlisted: bool,
-}
-
-impl Run {
-    /// Whether a part that the catalog lacks has to leave. After an addition, a partition that the author has dropped as a
-    /// whole stays, like any deleted object.
-    fn replaces(&self, part: &Listed) -> bool {
-        !self.is_addition || self.directories.contains(directory(&part.key))
-    }
-}
-
-/// With its trailing slash.
-fn directory(key: &ObjectKey) -> &str {
-    key.as_str().trim_end_matches(|character| character != '/')
+    pub has_moves: bool,
 }
 
 impl Table<'_> {
     /// Moves the replaced parts aside, before the marker `put` is stored. Once that is `superseded`, the catalog describes
     /// another run.
     pub async fn set_old_parts_aside(&self, put: &Put, superseded: &CancellationToken) -> Result<(), TransferError> {
-        let subscription = &self.destination.subscription;
-        let keys = &subscription.keys;
+        let Self { destination, marker, has_moves } = *self;
+        let subscription = &destination.subscription;
         let previous = self.previous_marker().await?;
         // After a loss of the checkpoint, the catalog is applied again from its start.
-        if previous.as_ref().is_some_and(|(key, object)| key == self.marker && only_copies::is_current(object, put)) {
+        if previous.as_ref().is_some_and(|(key, object)| key == marker && only_copies::is_current(object, put)) {
             return Ok(());
         }
-        let bucket = self.bucket()?;
-        let run = self.examine(&*bucket, previous.map(|(_, object)| object.modified)).await?;
+        let run = Run::examine(destination, marker, previous.map(|(_, object)| object.modified), has_moves).await?;
         let mut count = 0;
-        let mut from = None;
-        let mut has_more = run.has_unlisted;
-        while has_more {
-            let Parts { unlisted, is_catalog_complete, next, .. } = self.list(&*bucket, from.as_deref()).await?;
-            for part in unlisted {
-                if !run.replaces(&part) || !self.is_copy(&part.key).await? {
+        let mut pages = run.pages();
+        while let Some(page) = pages.next().await? {
+            for part in &page.unlisted {
+                let fate = if run.affects(part) { run.fate(part).await? } else { Fate::Stays };
+                if fate == Fate::Stays {
                     continue;
                 }
                 if superseded.is_cancelled() {
                     return Err(TransferError::Superseded);
                 }
-                if !is_catalog_complete {
+                if !page.is_catalog_complete {
                     return Err(TransferError::Retry("the author has yet to list its whole bucket"));
                 }
-                delete::delete(self.destination, &part.key, DeleteReason::Replaced, &Expendable::Any, superseded)
-                    .await?;
+                if fate == Fate::Unknown {
+                    return Err(self.moved_part(&part.key));
+                }
+                // It is still there if the job has written no part.
+                if count == 0 {
+                    withdraw(destination, marker, superseded).await?;
+                }
+                delete::delete(destination, &part.key, DeleteReason::Replaced, &Expendable::Any, superseded).await?;
                 count += 1;
             }
-            has_more = next.is_some();
-            from = next;
         }
         if count > 0 {
             info!(
                 parent: subscription.status.span(),
                 code = "old_parts_set_aside",
-                marker = %self.marker,
+                %marker,
                 count,
-                to = %aside::replaced_folder(keys),
+                to = %aside::replaced_folder(&subscription.keys),
                 "a job has replaced its folder; moved the old parts aside"
             );
         }
         Ok(())
     }
 
-    /// Whether a job that writes `new_part` replaces any part.
-    async fn has_old_parts(&self, previous_run: u64, new_part: &ObjectKey) -> Result<bool, TransferError> {
-        let bucket = self.bucket()?;
-        let mut run = self.examine(&*bucket, Some(previous_run)).await?;
-        run.directories.insert(directory(new_part).to_owned());
-        let mut from = None;
-        let mut has_more = run.has_unlisted;
-        while has_more {
-            let Parts { unlisted, next, .. } = self.list(&*bucket, from.as_deref()).await?;
-            for part in unlisted {
-                if run.replaces(&part) && self.is_copy(&part.key).await? {
-                    return Ok(true);
-                }
-            }
-            has_more = next.is_some();
-            from = next;
-        }
-        Ok(false)
-    }
-
-    /// By the destination's clock, `previous_run` is after the previous run's parts arrived, and before the new ones did.
-    async fn examine(&self, bucket: &dyn Bucket, previous_run: Option<u64>) -> Result<Run, TransferError> {
-        let mut run = Run::default();
-        let mut from = None;
-        loop {
-            let Parts { listed, unlisted, next, .. } = self.list(bucket, from.as_deref()).await?;
-            run.is_addition |= listed.iter().any(|part| Some(part.modified) < previous_run);
-            run.directories.extend(listed.iter().map(|part| directory(&part.key).to_owned()));
-            run.has_unlisted |= !unlisted.is_empty();
-            from = next;
-            if from.is_none() {
-                return Ok(run);
-            }
-        }
-    }
-
-    /// The destination, which lists only the table.
-    fn bucket(&self) -> Result<Arc<dyn Bucket>, TransferError> {
-        let Destination { cx, subscription, .. } = self.destination;
-        let scope = subscription.keys.scope();
-        // The marker's key starts with both, so the greater one is the longer one.
-        let prefix = directory(self.marker).max(scope.as_str());
-        cx.store.bucket_in(subscription.bucket.name(), prefix).ok_or(TransferError::Stopped)
+    fn moved_part(&self, part: &ObjectKey) -> TransferError {
+        let message = format!(
+            "commit marker '{}' is held: '{part}' of an earlier run may have left the author by 'move', so rhio cannot \
+             tell whether the job has replaced it",
+            self.marker
+        );
+        TransferError::NotAttempted(Diagnostic::new(ErrorCode::MovedParts, message))
     }
 
     /// Deletes the previous marker, now that the new one is stored.
@@ -258,35 +203,5 @@ impl Table<'_> {
             }
         }
         Ok(None)
-    }
-
-    async fn list(&self, bucket: &dyn Bucket, from: Option<&str>) -> Result<Parts, TransferError> {
-        let subscription = &self.destination.subscription;
-        let page = bucket.list(from).await?;
-        let replaced = aside::replaced_folder(&subscription.keys);
-        let is_part = |key: &ObjectKey| {
-            key != self.marker && !key.as_str().ends_with('/') && !key.as_str().starts_with(&replaced)
-        };
-        let parts = page.objects.into_iter().filter(|part| is_part(&part.key));
-        let parts: Vec<_> =
-            parts.filter_map(|part| Some((subscription.keys.remote(part.key.as_str())?, part))).collect();
-        let next = page.next;
-        let split = move |plan: &TransferPlan| {
-            let is_catalog_complete = plan.is_complete();
-            let mut split = Parts { listed: Vec::new(), unlisted: Vec::new(), is_catalog_complete, next };
-            for (key, part) in parts {
-                if plan.may_list(&key) { split.listed.push(part) } else { split.unlisted.push(part) }
-            }
-            split
-        };
-        let parts = timeout(QUERY_TIMEOUT, subscription.queries.read(split)).await.ok().flatten();
-        parts.ok_or(TransferError::Retry("the catalog is being loaded"))
-    }
-
-    async fn is_copy(&self, key: &ObjectKey) -> Result<bool, TransferError> {
-        let Destination { cx, subscription, .. } = self.destination;
-        let Some(mut object) = subscription.bucket.head(key).await? else { return Ok(false) };
-        adoption::resolve(cx, &*subscription.bucket, key, &mut object).await?;
-        Ok(is_replica_of(&object, &subscription.author))
     }
 }

@@ -52,6 +52,8 @@ pub use refused::Refusal;
 use refused::{GroupKey, RefusalGroup};
 use renames::Renames;
 #[cfg(feature = "unstable")]
+pub use replaced_parts::WithdrawnMarker;
+#[cfg(feature = "unstable")]
 pub(super) use saved::SavedPlan;
 #[cfg(not(feature = "unstable"))]
 use screening::Admission;

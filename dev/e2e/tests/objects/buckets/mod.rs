@@ -30,6 +30,7 @@ mod reads;
 mod reconnects;
 mod referenced_blobs;
 mod repair;
+mod replaced_parts;
 mod replication;
 mod restore;
 mod retry;

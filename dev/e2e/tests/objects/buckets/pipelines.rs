@@ -10,7 +10,7 @@ use common::buckets::{
     Heard, Kind, content, delete, get, keys, lines_with, pair_of, put, sync, wait_for_keys, wait_for_object,
 };
 use common::s3_proxy::{Fate, S3Proxy};
-use common::{SOON, counted, delete_stream, expect_nats_outage, finish, start};
+use common::{SOON, counted, expect_nats_outage, finish, start};
 use rhio_core::log::catalog::CatalogEntry;
 use serde_json::Value;
 use testkit::{Cluster, LogEvent, eventually};
@@ -41,14 +41,14 @@ async fn start_epoch(a: &mut Cluster) {
     eventually!(SOON, "a new epoch", lines_with(a, "catalog_complete") == 2);
 }
 
-async fn write(a: &Cluster, keys: &[&str]) {
+pub(super) async fn write(a: &Cluster, keys: &[&str]) {
     for key in keys {
         put(a, "out", key, *key).await;
     }
 }
 
 /// Writes a table that nothing holds up, and waits for its marker.
-async fn commit_other_table(a: &Cluster, b: &Cluster, name: &str) {
+pub(super) async fn commit_other_table(a: &Cluster, b: &Cluster, name: &str) {
     let marker = format!("{name}/_SUCCESS");
     write(a, &[&format!("{name}/data"), &marker]).await;
     wait_for_object(b, "inbox", &marker, marker.as_bytes()).await;
@@ -75,14 +75,14 @@ async fn subscription(b: &Cluster) -> Value {
 }
 
 /// The problems that the status lists under one code.
-async fn problems(b: &Cluster, code: &str) -> Vec<String> {
+pub(super) async fn problems(b: &Cluster, code: &str) -> Vec<String> {
     let entry = subscription(b).await;
     let listed = entry["obstacles"].as_array().into_iter().flatten().filter(|one| one["code"] == code);
     listed.map(|one| one["problem"].as_str().unwrap().to_owned()).collect()
 }
 
 /// Runs a change, and waits until the author has logged this many entries for it.
-async fn logged(a: &Cluster, entries: u32, change: impl Future<Output = ()>) {
+pub(super) async fn logged(a: &Cluster, entries: u32, change: impl Future<Output = ()>) {
     let sealed = async || counted(a, "rhio_sealed_messages_total").await;
     let expected = sealed().await + f64::from(entries);
     change.await;
@@ -239,10 +239,10 @@ async fn a_vacuum_waits_for_its_commit_at_the_subscriber() {
     a_vacuum_waits_for_its_commit(Kind::Folder, Kind::S3).await;
 }
 
-const SUCCESS: &str = "j/_SUCCESS";
+pub(super) const SUCCESS: &str = "j/_SUCCESS";
 
 /// What Spark's overwrite mode does. S3 has times in whole seconds, so it waits for the next one.
-async fn overwrite(a: &Cluster, old: &[&str], new: &[&str]) {
+pub(super) async fn overwrite(a: &Cluster, old: &[&str], new: &[&str]) {
     let second = || SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
     let started = second();
     eventually!(SOON, "the next second", second() > started);
@@ -253,7 +253,7 @@ async fn overwrite(a: &Cluster, old: &[&str], new: &[&str]) {
     put(a, "out", SUCCESS, "").await;
 }
 
-fn marker_arrivals(events: &Heard) -> usize {
+pub(super) fn marker_arrivals(events: &Heard) -> usize {
     events.keys().iter().filter(|key| *key == SUCCESS).count()
 }
 
@@ -289,123 +289,8 @@ async fn a_folder_has_no_marker_while_it_is_overwritten_also_across_crashes() {
     finish(a, b).await;
 }
 
-async fn folder(b: &Cluster, prefix: &str) -> Vec<String> {
+pub(super) async fn folder(b: &Cluster, prefix: &str) -> Vec<String> {
     keys(b, "inbox").await.into_iter().filter(|key| key.starts_with(prefix)).collect()
-}
-
-/// The contents of the parts that were moved aside.
-async fn replaced(b: &Cluster) -> Vec<String> {
-    let mut contents = Vec::new();
-    for key in folder(b, ".rhio-replaced/").await {
-        contents.push(String::from_utf8(get(b, "inbox", &key).await.unwrap()).unwrap());
-    }
-    contents
-}
-
-#[tokio::test]
-async fn kept_parts_leave_their_folder_before_the_new_marker_also_across_crashes() {
-    let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
-    let events = Heard::at(&b).await;
-    let old = [SUCCESS, "j/day=1/old-0", "j/old-1"];
-    write(&a, &["stays"]).await;
-    overwrite(&a, &[], &old[1..]).await;
-    start(&mut a, &mut b).await;
-    events.wait_for(SUCCESS).await;
-
-    // A folder that is only deleted stays whole.
-    logged(&a, 3, async {
-        for key in old {
-            delete(&a, "out", key).await;
-        }
-    })
-    .await;
-    commit_other_table(&a, &b, "other").await;
-    assert_eq!(folder(&b, "j/").await, old);
-
-    b.rhio.terminate().await;
-    b.rhio.set_env("RHIO_FAILPOINTS", "part-set-aside:2");
-    b.start().await;
-    write(&a, &["j/new-0"]).await;
-    events.wait_for("j/new-0").await;
-    assert_eq!(folder(&b, "j/").await, ["j/day=1/old-0", "j/new-0", "j/old-1"]);
-
-    put(&a, "out", SUCCESS, "").await;
-    b.rhio.wait_exit(SOON).await.expect("the crash");
-    assert_eq!(get(&b, "inbox", SUCCESS).await, None);
-    b.rhio.remove_env("RHIO_FAILPOINTS");
-    b.start().await;
-    eventually!(SOON, "the new marker", marker_arrivals(&events) == 2);
-    assert_eq!(folder(&b, "j/").await, [SUCCESS, "j/new-0"]);
-    assert_eq!(replaced(&b).await, old[1..]);
-    b.rhio.cli_ok(&["verify", "inbox"]).await;
-    finish(a, b).await;
-}
-
-#[tokio::test]
-async fn a_job_that_adds_to_a_table_replaces_only_the_partitions_that_it_writes() {
-    let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, None).await;
-    let events = Heard::at(&b).await;
-    overwrite(&a, &[], &["j/expired/0", "j/rewritten/0", "j/unchanged/0"]).await;
-    start(&mut a, &mut b).await;
-    events.wait_for(SUCCESS).await;
-    put(&b, "inbox", "j/rewritten/own", "an application's").await;
-
-    overwrite(&a, &["j/expired/0", "j/rewritten/0"], &["j/rewritten/1"]).await;
-    eventually!(SOON, "the new marker", marker_arrivals(&events) == 2);
-    assert_eq!(folder(&b, "j/").await, [SUCCESS, "j/expired/0", "j/rewritten/1", "j/rewritten/own", "j/unchanged/0"]);
-    assert_eq!(replaced(&b).await, ["j/rewritten/0"]);
-    finish(a, b).await;
-}
-
-#[tokio::test]
-async fn kept_parts_leave_their_folder_when_a_new_epoch_omits_them() {
-    let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, None).await;
-    let events = Heard::at(&b).await;
-    overwrite(&a, &[], &["j/old"]).await;
-    start(&mut a, &mut b).await;
-    events.wait_for(SUCCESS).await;
-
-    a.rhio.terminate().await;
-    delete_stream(&a, "RHIO").await;
-    overwrite(&a, &["j/old"], &["j/new"]).await;
-    a.start().await;
-    eventually!(SOON, "the new marker", marker_arrivals(&events) == 2);
-    assert_eq!(folder(&b, "j/").await, [SUCCESS, "j/new"]);
-    assert_eq!(replaced(&b).await, ["j/old"]);
-    finish(a, b).await;
-}
-
-#[tokio::test]
-async fn a_destination_that_allows_no_delete_takes_new_parts_only_if_they_replace_none() {
-    let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
-    b.rhio.allow_event("s3-permission");
-    let proxy = S3Proxy::of(&mut b).await;
-    let events = Heard::at(&b).await;
-    proxy.set(|asked| {
-        let is_denied = asked.method == "DELETE" && asked.path.contains("/j/");
-        if is_denied { Fate::refusal(403, "AccessDenied") } else { Fate::Pass }
-    });
-    overwrite(&a, &[], &["j/a/0"]).await;
-    start(&mut a, &mut b).await;
-    events.wait_for(SUCCESS).await;
-    overwrite(&a, &[], &["j/a/1"]).await;
-    eventually!(SOON, "the second marker", marker_arrivals(&events) == 2);
-
-    let old = [SUCCESS, "j/a/0", "j/a/1"];
-    logged(&a, 3, async {
-        for key in old {
-            delete(&a, "out", key).await;
-        }
-    })
-    .await;
-    overwrite(&a, &[], &["j/b/0"]).await;
-    eventually!(SOON, "the refusal", problems(&b, "s3-permission").await.len() == 1);
-    assert_eq!(folder(&b, "j/").await, old);
-
-    proxy.heal();
-    eventually!(SOON, "the third marker", marker_arrivals(&events) == 3);
-    assert_eq!(folder(&b, "j/").await, [SUCCESS, "j/b/0"]);
-    finish(a, b).await;
 }
 
 /// `overwrites`: how often the marker has been overwritten after each run. One that was withdrawn is created instead.
