@@ -1,12 +1,16 @@
 //! Reads a catalog, the signed log of a bucket's changes, from the state stream (rhio's own JetStream stream). Each
 //! stream message is a commit of one or more operations. Publishers and subscribers replay what their index lacks.
 
-use rhio_core::id::LogId;
+use std::ops::ControlFlow;
+
+use rhio_core::id::{LogId, PublicKey};
+use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::objects::publisher::resume::Commits;
 pub use rhio_nats::state::LogSubject;
 use rhio_nats::state::{StateError, StateReader, StateStore};
 use rhio_replication::logs::format1::Converter;
+use serde::{Deserialize, Serialize};
 
 /// Called with the operations of each commit that is read.
 pub type Observer<'a> = Box<dyn Fn(&[Operation]) + Send + Sync + 'a>;
@@ -55,6 +59,55 @@ pub async fn head_at(
     }
     let Some(stored) = state.first(subject, seq).await?.filter(|stored| stored.seq == seq) else { return Ok(None) };
     Ok(stored.operations(state)?.last().map(Operation::head))
+}
+
+/// A place in the stored epochs of a catalog. The default is their start.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct EntryCursor {
+    epoch: u64,
+    /// The state stream's sequence of the previous commit.
+    after: u64,
+    /// How many entries of the commit precede it.
+    skip: usize,
+}
+
+/// A subscription's copy of a catalog, with the entries that later ones have superseded. It reaches back to the last
+/// compaction.
+pub struct StoredHistory<'a> {
+    pub state: &'a StateStore,
+    pub author: PublicKey,
+    pub bucket: &'a str,
+    /// The subscription's id.
+    pub subscription: String,
+}
+
+impl StoredHistory<'_> {
+    /// Visits the entries in order. Returns the place of the one at which `visit` breaks.
+    pub async fn read(
+        &self,
+        from: EntryCursor,
+        mut visit: impl FnMut(&CatalogEntry) -> ControlFlow<()>,
+    ) -> Result<Option<EntryCursor>, StateError> {
+        let state = self.state;
+        let mut logs = state.bucket_logs(self.author, self.bucket).await?;
+        logs.retain(|log| log.epoch >= from.epoch && !state.is_format1(log.id()));
+        for log in logs {
+            let start = EntryCursor { epoch: log.epoch, ..EntryCursor::default() };
+            let mut cursor = if log.epoch == from.epoch { from } else { start };
+            let subject = state.copy_subject(self.author, log.id(), &self.subscription);
+            let mut reader = CatalogReader::after(state, &subject, cursor.after, Box::new(|_| ())).await?;
+            while let Some((seq, operations)) = reader.next().await? {
+                for entry in operations.iter().flat_map(Operation::entries).skip(cursor.skip) {
+                    if visit(entry).is_break() {
+                        return Ok(Some(cursor));
+                    }
+                    cursor.skip += 1;
+                }
+                cursor = EntryCursor { after: seq, ..start };
+            }
+        }
+        Ok(None)
+    }
 }
 
 impl Commits for CatalogReader<'_> {

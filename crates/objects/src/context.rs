@@ -140,7 +140,7 @@ impl Registry {
         self.role.send_if_modified(|current| std::mem::replace(current, role) != role);
     }
 
-    pub(crate) fn role(&self) -> SiteRole {
+    pub fn role(&self) -> SiteRole {
         *self.role.borrow()
     }
 

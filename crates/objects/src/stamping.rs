@@ -38,16 +38,26 @@ fn stamped(cx: &Context, bucket: &str) -> Option<Arc<BucketPublication>> {
     cx.registry.publication(bucket).filter(|it| is_stamped(cx, it))
 }
 
+pub fn has_stamp(cx: &Context, bucket: &str) -> bool {
+    stamped(cx, bucket).is_some()
+}
+
 /// Whether the bucket has not gone back in time, at least since `since`.
 pub async fn verify(cx: &Context, bucket: &str, since: Instant) -> Result<bool, TransferError> {
     let Some(publication) = stamped(cx, bucket) else { return Ok(true) };
     Box::pin(Stamper { cx, publication: &publication }.verify(since, Instant::now())).await
 }
 
-/// Has the stamp follow a change that was just made in the bucket, or found there.
-pub async fn cover(cx: &Context, bucket: &str) -> Result<(), TransferError> {
+/// Waits until the stamp follows a change that was made in the bucket by `changed`, or shows a rollback.
+pub async fn cover(cx: &Context, bucket: &str, changed: Instant) -> Result<(), TransferError> {
     let Some(publication) = stamped(cx, bucket) else { return Ok(()) };
-    Box::pin(Stamper { cx, publication: &publication }.cover()).await
+    Box::pin(Stamper { cx, publication: &publication }.cover(changed)).await
+}
+
+/// Whether a failed write of the stamp holds no change back. A full bucket must still replicate, and apply deletes.
+pub fn is_refusal(error: &TransferError) -> bool {
+    use BucketError::{Forbidden, Full, Retained, Unsuitable};
+    matches!(error, TransferError::Bucket(Full { .. } | Forbidden { .. } | Retained(_) | Unsuitable(_)))
 }
 
 /// Waits until a scan may read the bucket.
@@ -58,6 +68,7 @@ pub async fn await_refill(publication: &BucketPublication) {
 }
 
 /// Whether a scan's result may enter the catalog. Otherwise its request, which began at `since`, must be repeated.
+/// `on_change` is called before it waits for a write of the stamp.
 pub async fn admits(
     cx: &Context,
     publication: &BucketPublication,
@@ -65,6 +76,7 @@ pub async fn admits(
     result: Option<&ScanResult>,
     is_in_catalog: bool,
     since: Instant,
+    on_change: impl FnOnce(),
 ) -> bool {
     if !is_stamped(cx, publication) {
         return true;
@@ -90,9 +102,13 @@ pub async fn admits(
         }
         _ => false,
     };
-    // A full bucket must still replicate. `maintain` repeats a failed write, and reports it.
     if is_change {
-        let _ = Box::pin(stamper.cover()).await;
+        on_change();
+        let found = Instant::now();
+        // `maintain` reports a failed write, and repeats a refused one.
+        while Box::pin(stamper.cover(found)).await.is_err_and(|error| !is_refusal(&error)) {
+            sleep(RETRY_INTERVAL).await;
+        }
     }
     is_unbroken(&publication.stamp.state.lock(), since)
 }
@@ -152,7 +168,9 @@ pub async fn maintain(cx: &Context, publication: &BucketPublication) {
             succeeded_at = Instant::now();
             continue;
         }
-        let problem = match Box::pin(stamper.catch_up()).await {
+        let caught_up = Box::pin(stamper.catch_up()).await;
+        let is_refused = caught_up.as_ref().is_err_and(is_refusal);
+        let problem = match caught_up {
             Ok(()) => {
                 succeeded_at = Instant::now();
                 None
@@ -164,8 +182,7 @@ pub async fn maintain(cx: &Context, publication: &BucketPublication) {
             }
         };
         let mut state = publication.stamp.state.lock();
-        // Only a failed read holds changes back.
-        let (holding, other) = if state.is_watched { (None, problem) } else { (problem, None) };
+        let (holding, other) = if state.is_watched && is_refused { (None, problem) } else { (problem, None) };
         let has_ended = std::mem::replace(&mut state.problem, holding).is_some() && state.problem.is_none();
         drop(state);
         other.iter().for_each(|diagnostic| publication.status.report_error(diagnostic));
@@ -236,15 +253,25 @@ impl Stamper<'_> {
         Ok(is_unbroken(&stamp.state.lock(), since))
     }
 
-    async fn cover(&self) -> Result<(), TransferError> {
+    /// Waits for a write that begins after `changed`.
+    async fn cover(&self, changed: Instant) -> Result<(), TransferError> {
         let stamp = &self.publication.stamp;
-        let requested = Instant::now();
-        let _turn = stamp.turn.lock().await;
-        {
-            let mut state = stamp.state.lock();
-            state.is_dirty |= state.written < Some(requested);
+        loop {
+            let turn = stamp.turn.lock().await;
+            let delay = {
+                let mut state = stamp.state.lock();
+                if state.recorded >= Some(changed) || state.rollback().is_some() {
+                    return Ok(());
+                }
+                state.is_dirty = true;
+                state.write_delay(Instant::now())
+            };
+            if delay.is_zero() {
+                return self.write_if_due().await;
+            }
+            drop(turn);
+            sleep(delay).await;
         }
-        self.write_if_due().await
     }
 
     async fn catch_up(&self) -> Result<(), TransferError> {
@@ -261,7 +288,7 @@ impl Stamper<'_> {
     async fn write_if_due(&self) -> Result<(), TransferError> {
         let is_due = || {
             let state = self.publication.stamp.state.lock();
-            state.is_dirty && state.rollback().is_none() && state.may_write(Instant::now())
+            state.is_dirty && state.rollback().is_none() && state.write_delay(Instant::now()).is_zero()
         };
         if is_due() {
             // The write would hide a rollback.
@@ -339,7 +366,9 @@ impl Stamper<'_> {
         bucket.put(&self.key()?, Content::from_bytes(json.into()), &Labels::default(), &Condition::None).await?;
         stamp.state.lock().on_written(marks, began);
         self.cx.state.put_record(&self.subject(), &serial).await?;
-        stamp.state.lock().is_dirty = false;
+        let mut state = stamp.state.lock();
+        state.recorded = Some(began);
+        state.is_dirty = false;
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 //! Nothing is published meanwhile, so the other site still has the bucket as it was. Whatever the refill displaces is
 //! kept. Every step can be repeated, and the stamp stays old until the last one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,6 +16,8 @@ use rhio_core::backoff::Backoff;
 use rhio_core::id::PublicKey;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::subscriber::transfer_plan::is_mass_delete;
+use rhio_core::objects::succession::VersionId;
 use rhio_core::shell;
 use rhio_replication::runtime::supervisor::BoxedTask;
 use rhio_replication::services::{CallError, PeerRequestError, Service};
@@ -25,6 +27,7 @@ use tracing::info;
 
 use crate::own_objects::OwnObjects;
 use rhio_objects::bucket::{is_replica_of, origin_hash};
+use rhio_objects::catalog_reader::EntryCursor;
 use rhio_objects::context::Context;
 use rhio_objects::integrity::query;
 use rhio_objects::publication::BucketPublication;
@@ -33,7 +36,9 @@ use rhio_objects::publisher::hashing;
 use rhio_objects::stamping;
 use rhio_objects::subscriber::mirror::given_up::is_given_up;
 use rhio_objects::subscription::BucketSubscription;
-use rhio_objects::subscription::mirror::{CopiesQuery, CopiesRequest, CopiesResponse, MAX_COPIES, StoredCopies};
+use rhio_objects::subscription::mirror::{
+    CopiesQuery, CopiesRequest, CopiesResponse, MAX_COPIES, StoredCopies, SupersededVersion,
+};
 use rhio_objects::writer::inspect::has_content;
 use verdict::{Timeline, Verdict};
 
@@ -140,6 +145,7 @@ async fn refill(
     };
     for peer in &refill.peers {
         refill.restore_originals(*peer).await?;
+        refill.remove_superseded(*peer).await?;
     }
     for subscription in &refill.subscriptions {
         refill.restore_copies(subscription).await?;
@@ -243,15 +249,93 @@ impl Refill<'_> {
                 let key = ObjectKey::new(format!("{}{UNSEEN}{}", self.objects.kept_under, put.key))?;
                 self.fetch(put, peer, &key, &Condition::None).await?;
             }
-            Verdict::Outdated => {
-                self.objects.keep(&put.key, object).await?;
-                // Some servers ignore the condition.
-                let current = self.publication.bucket.head(&put.key).await?;
-                ensure!(current.is_some_and(|it| it.etag == object.etag), "it is being written");
-                self.fetch(put, peer, &put.key, &Condition::Is(object.etag.clone())).await?;
-            }
+            Verdict::Outdated => self.replace(put, object, peer).await?,
         }
         self.kept.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn replace(&self, put: &Put, object: &Object, peer: PublicKey) -> Result<()> {
+        self.objects.keep(&put.key, object).await?;
+        // Some servers ignore the condition.
+        let current = self.publication.bucket.head(&put.key).await?;
+        ensure!(current.is_some_and(|it| it.etag == object.etag), "it is being written");
+        self.fetch(put, peer, &put.key, &Condition::Is(object.etag.clone())).await
+    }
+
+    /// Sets aside the objects whose content the peer knows as an earlier version, which their times need not show.
+    async fn remove_superseded(&self, peer: PublicKey) -> Result<()> {
+        let mut deleted = Vec::new();
+        let mut cursor = Some(EntryCursor::default());
+        while let Some(from) = cursor {
+            let page = self.ask(peer, CopiesQuery::Superseded(from)).await?;
+            let (listed, others): (Vec<_>, Vec<_>) = page.superseded.into_iter().partition(|it| it.is_listed);
+            deleted.extend(listed);
+            deleted.truncate(MAX_UNDECIDED);
+            self.remove_versions(others, peer).await?;
+            cursor = page.cursor;
+        }
+        if deleted.len() < MAX_UNDECIDED && self.follows_deletes(peer, deleted.len())? {
+            self.remove_versions(deleted, peer).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether this many originals would go without a confirmation, now that the peer has deleted their copies.
+    fn follows_deletes(&self, peer: PublicKey, count: usize) -> Result<bool> {
+        let Some(subscription) = self.subscriptions.iter().find(|it| it.author == peer) else { return Ok(false) };
+        let own = self.publication.read_inventory(|inventory| inventory.len()).context("its catalog is not loaded")?;
+        let objects = own + subscription.stored().messages as usize;
+        Ok(subscription.follows_deletes()
+            && self.cx.registry.role().takes_successors()
+            && !is_mass_delete(count, objects))
+    }
+
+    async fn remove_versions(&self, versions: Vec<SupersededVersion>, peer: PublicKey) -> Result<()> {
+        let mut by_key = BTreeMap::<_, Vec<_>>::new();
+        for version in versions {
+            by_key.entry(ObjectKey::new(version.original.key.as_str())?).or_default().push(version);
+        }
+        by_key.retain(|key, _| self.objects.is_published(key));
+        let removals = stream::iter(by_key).map(|entry| async move {
+            let (key, versions) = entry;
+            self.remove_if_superseded(&key, versions, peer).await.map_err(|error| named(&key, &error))
+        });
+        removals.buffer_unordered(MAX_CONCURRENT).try_collect().await
+    }
+
+    async fn remove_if_superseded(
+        &self,
+        key: &ObjectKey,
+        versions: Vec<SupersededVersion>,
+        peer: PublicKey,
+    ) -> Result<()> {
+        let bucket = &*self.publication.bucket;
+        let Some(object) = hashing::describe(bucket, key).await?.0 else { return Ok(()) };
+        let timeline = *self.timeline.lock();
+        let published = self.publication.read_inventory(|inventory| inventory.get(key).cloned());
+        let published = published.context("its catalog is not loaded")?.filter(|_| !self.rollback.includes_catalog);
+        for SupersededVersion { original, current, .. } in versions {
+            // Where the restore has kept the times, they have decided between this object and an intact copy.
+            let may_have_returned = !timeline.keeps_times() || current.is_none() && timeline.is_in_backup(&object);
+            // The peer may not have received a later write of this content.
+            let is_unsent = published
+                .as_ref()
+                .is_some_and(|it| it.hash() == original.hash && original.version != VersionId::from(it));
+            if !may_have_returned
+                || is_unsent
+                || self.is_replica(&object)
+                || !has_content(bucket, key, &object, &original.hash, original.version.size).await?
+            {
+                continue;
+            }
+            let Some(current) = current else { return self.set_aside(key, &object).await };
+            let put = current.into_put()?;
+            ensure!(put.key == *key, "the other site has named another key");
+            self.replace(&put, &object, peer).await?;
+            self.kept.fetch_add(1, Ordering::Relaxed);
+            break;
+        }
         Ok(())
     }
 

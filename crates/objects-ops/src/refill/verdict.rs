@@ -32,16 +32,19 @@ pub struct Timeline {
     restored: u64,
     /// Later writes may be those of an earlier attempt to refill the bucket.
     detected: u64,
+    /// Whether the objects with their copy's content have its time too. `None` until one shows that.
+    keeps_times: Option<bool>,
 }
 
 impl Timeline {
     pub fn of_server(backup: Mark, detected: u64) -> Self {
-        Self { is_folder: false, stamped: backup.modified.min(backup.written), restored: backup.modified, detected }
+        let stamped = backup.modified.min(backup.written);
+        Self { is_folder: false, stamped, restored: backup.modified, detected, keeps_times: None }
     }
 
     /// A folder reports the ctime, which every restore resets. So this uses the mtime, which a refill keeps.
     pub fn of_folder(backup: Mark) -> Self {
-        Self { is_folder: true, stamped: backup.written, restored: 0, detected: u64::MAX }
+        Self { is_folder: true, stamped: backup.written, restored: 0, detected: u64::MAX, keeps_times: None }
     }
 
     fn time(&self, modified: u64, attributes: &Attributes) -> u64 {
@@ -64,9 +67,17 @@ impl Timeline {
 
     /// An object has its copy's content. If its time is new, the restore has reset that.
     pub fn see_equal(&mut self, times: Times) {
-        if times.object > times.copied && times.object.saturating_add(RESTORE_SLACK_MS) < self.detected {
+        if times.object <= times.copied {
+            self.keeps_times.get_or_insert(true);
+        } else if times.object.saturating_add(RESTORE_SLACK_MS) < self.detected {
             self.restored = self.restored.max(times.object);
+            self.keeps_times = Some(false);
         }
+    }
+
+    /// Whether the restore is known to have kept the modification times.
+    pub fn keeps_times(&self) -> bool {
+        self.keeps_times == Some(true)
     }
 
     pub fn verdict(&self, times: Times) -> Verdict {

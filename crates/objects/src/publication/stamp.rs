@@ -13,11 +13,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Changes this soon after a write of the stamp share the next one. No backup is taken and restored in that time.
+/// The time between two writes of the stamp after a burst, because a versioned bucket keeps each. Changes share a write.
 pub const INTERVAL: Duration = Duration::from_millis(250);
-/// The interval after a burst, because a versioned bucket keeps every write.
-const SUSTAINED_INTERVAL: Duration = Duration::from_secs(60);
-const BURST: u32 = 300;
+const BURST: u32 = 100;
 
 /// One write of the stamp. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,13 +81,13 @@ pub struct StampState {
     pub is_watched: bool,
     /// When the last successful read began.
     pub checked: Option<Instant>,
-    /// When the last successful write began.
-    pub written: Option<Instant>,
+    /// When the last write began that the state stream has recorded.
+    pub recorded: Option<Instant>,
     /// When the last refill ended.
     pub refilled: Option<Instant>,
     /// A change awaits the next write.
     pub is_dirty: bool,
-    /// Each write moves it ahead by [`SUSTAINED_INTERVAL`].
+    /// Each write moves it ahead by [`INTERVAL`].
     budget: Option<Instant>,
     /// Why the publication waits.
     pub problem: Option<Diagnostic>,
@@ -135,13 +133,12 @@ impl StampState {
     pub fn on_written(&mut self, marks: Marks, began: Instant) {
         self.expected = self.expected.max(Some(marks.latest.serial));
         self.marks = marks;
-        self.written = Some(began);
-        self.budget = Some(self.budget.map_or(began, |budget| budget.max(began)) + SUSTAINED_INTERVAL);
+        self.budget = Some(self.budget.map_or(began, |budget| budget.max(began)) + INTERVAL);
     }
 
-    pub fn may_write(&self, now: Instant) -> bool {
-        self.written.is_none_or(|written| now >= written + INTERVAL)
-            && self.budget.is_none_or(|budget| budget <= now + SUSTAINED_INTERVAL * BURST)
+    /// How long the next write has to wait.
+    pub fn write_delay(&self, now: Instant) -> Duration {
+        self.budget.map_or(Duration::ZERO, |budget| budget.saturating_duration_since(now + INTERVAL * BURST))
     }
 }
 

@@ -27,6 +27,7 @@ use rhio_core::objects::publisher::polling::Polling;
 use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScanScheduler};
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, info};
@@ -82,6 +83,8 @@ pub struct Scanner {
     table: Option<TableListing>,
     /// Requests that wait for a slot.
     lanes: Lanes,
+    /// A request has given up its slot, and waits for the bucket's stamp.
+    slot_freed: Arc<Notify>,
     /// The keys that got a hint while they were being imported or moved.
     deferred_hints: BTreeSet<ObjectKey>,
     /// The scheduler may have further requests.
@@ -116,6 +119,7 @@ impl Scanner {
             gap: Some(Gap::now()),
             table: None,
             lanes: Default::default(),
+            slot_freed: Arc::default(),
             deferred_hints: BTreeSet::new(),
             is_interrupted: false,
             requests: Default::default(),
@@ -213,6 +217,7 @@ impl Scanner {
             let publication = Arc::clone(&self.publication);
             let side_files = Arc::clone(&self.side_files);
             let open_files = Arc::clone(&self.open_files);
+            let slot_freed = Arc::clone(&self.slot_freed);
             let key = request.key();
             let is_tagged =
                 publication.inventory().get(key).is_some_and(|known| known.attributes().get(TAGS_ATTRIBUTE).is_some());
@@ -221,7 +226,7 @@ impl Scanner {
             let may_delete = matches!(request, ScanRequest::Find(_) | ScanRequest::Glance(_)) && is_in_catalog;
             self.requests.spawn(async move {
                 // A delayed read gives up its slot. It ends with the file's current version, which is scheduled like a new one.
-                let (_slot, sent) = match open_files.delay(&request).await {
+                let (mut slot, sent) = match open_files.delay(&request).await {
                     Some(delay) => {
                         drop(slot);
                         delay.wait().await;
@@ -245,7 +250,11 @@ impl Scanner {
                     };
                     drop(permit);
                     let found = result.as_ref().ok();
-                    if stamping::admits(&cx, &publication, sent.key(), found, is_in_catalog, began).await
+                    let free_slot = || {
+                        drop(slot.take());
+                        slot_freed.notify_one();
+                    };
+                    if stamping::admits(&cx, &publication, sent.key(), found, is_in_catalog, began, free_slot).await
                         && cx.is_publishing(publication.bucket.name())
                     {
                         break (result, started);
@@ -364,6 +373,7 @@ impl Scanner {
                 Event::Due => {}
             },
             Some(keys) = self.rescan.batch.join_next() => self.hint(keys.unwrap_or_default()),
+            () = self.slot_freed.notified() => {}
             () = tokio::time::sleep(Duration::from_millis(delay.clamp(1, MAX_SLEEP_MS))) => {}
         }
     }

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use crate::catalog_reader::EntryCursor;
 use crate::publication::{BucketPublication, CatalogEnd};
 
 /// The most deletes in one request.
@@ -41,6 +42,8 @@ pub struct MirrorState {
     pub released: Mutex<BTreeSet<ObjectKey>>,
     /// The publication's count of found replicas when all of them were last compared with the plan.
     pub examined: Mutex<u64>,
+    /// The part of the author's catalog that the recorded serial of its stamp follows. Locked while the author is asked.
+    pub stamped: tokio::sync::Mutex<Option<CatalogCut>>,
     pub deletes: mpsc::Sender<QueuedDeletes>,
     /// Locked by the worker.
     pub queued_deletes: tokio::sync::Mutex<mpsc::Receiver<QueuedDeletes>>,
@@ -54,6 +57,7 @@ impl Default for MirrorState {
             holds_real_deletes: AtomicBool::new(false),
             released: Mutex::default(),
             examined: Mutex::default(),
+            stamped: Default::default(),
             deletes,
             queued_deletes: queued.into(),
         }
@@ -111,6 +115,9 @@ pub struct PredecessorRequest {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct PredecessorResponse {
     pub predecessor: Option<Original>,
+    /// The receiver has stored none of the sender's objects under this key, so its own has replaced none.
+    #[serde(default)]
+    pub is_original: bool,
 }
 
 /// The sender's applications have deleted copies of the receiver's objects.
@@ -256,6 +263,8 @@ pub enum CopiesQuery {
     After(Option<String>),
     /// Which of these keys the receiver's copy of the catalog lacks.
     Absent(Vec<String>),
+    /// Which of the next [`MAX_COPIES`] versions in that copy were replaced or deleted.
+    Superseded(EntryCursor),
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -264,6 +273,20 @@ pub struct CopiesResponse {
     /// The key to continue after.
     pub next: Option<String>,
     pub absent: Vec<String>,
+    pub superseded: Vec<SupersededVersion>,
+    /// Where the next query for those begins.
+    pub cursor: Option<EntryCursor>,
+}
+
+/// Content that the sender's catalog once had under this key.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SupersededVersion {
+    #[serde(flatten)]
+    pub original: Original,
+    /// `None` if the key's last version was deleted, or replaced at the receiver.
+    pub current: Option<StoredCopy>,
+    /// The catalog still lists it, but an application has deleted its copy. The sender may hold that as a mass delete.
+    pub is_listed: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

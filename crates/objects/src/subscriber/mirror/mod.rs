@@ -7,8 +7,10 @@ mod echoes;
 pub mod given_up;
 mod own_deletes;
 mod restored_copies;
+pub(super) mod rewrites;
 pub mod server;
 pub(super) mod stamps;
+mod superseded;
 
 use std::future::pending;
 
@@ -24,7 +26,7 @@ pub(super) async fn run(destination: &Destination, sampler: &Sampler<'_>) -> ! {
         never = restored_copies::run(destination, mirror) => never,
         never = echoes::run(destination, mirror) => never,
         never = own_deletes::run(destination) => never,
-        never = stamps::run(destination) => never,
+        never = stamps::run(destination, mirror) => never,
         never = retry_conflicts(destination) => never,
     }
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_core::id::PublicKey;
-use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::transfer_plan::{Expectation, TransferPlan};
 use rhio_replication::services::{Route, Service};
@@ -15,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::given_up;
-use crate::bucket::origin_hash;
+use super::superseded::{self, stored_copy};
 use crate::context::Context;
 use crate::integrity::{query, query_with_log};
 use crate::publication::BucketPublication;
@@ -24,11 +23,10 @@ use crate::subscription::BucketSubscription;
 use crate::subscription::mirror::{
     BucketPair, BucketStamp, CatalogCut, CopiesDeleted, CopiesQuery, CopiesRequest, CopiesResponse, DeleteStatus,
     DeleteStatusRequest, DeleteStatusResponse, DeletesRequest, DeletesResponse, MAX_COPIES, MAX_DELETES, Original,
-    Predecessor, PredecessorRequest, PredecessorResponse, StampRequest, StampResponse, StoredCopies, StoredCopy,
-    UnappliedDeletes, version_id,
+    Predecessor, PredecessorRequest, PredecessorResponse, StampRequest, StampResponse, StoredCopies, UnappliedDeletes,
+    version_id,
 };
-use crate::transfer::error::TransferError;
-use crate::writer::{adoption, claims};
+use crate::writer::claims;
 
 /// Shorter than the timeout of a request.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -86,7 +84,7 @@ async fn serve_copies(cx: Arc<Context>, peer: PublicKey, request: CopiesRequest)
             let checks: Vec<_> = puts.into_iter().map(|put| stored_copy(&cx, &subscription, put)).collect();
             let checked: Vec<_> = stream::iter(checks).buffered(MAX_CONCURRENT).try_collect().await.ok()?;
             let stored = checked.into_iter().flatten().collect();
-            Some(CopiesResponse { stored, next: next.map(|key| key.to_string()), absent: Vec::new() })
+            Some(CopiesResponse { stored, next: next.map(|key| key.to_string()), ..CopiesResponse::default() })
         }
         CopiesQuery::Absent(keys) if keys.len() <= MAX_COPIES => {
             let mut keys: Vec<_> = keys.into_iter().filter_map(|key| ObjectKey::new(key).ok()).collect();
@@ -96,6 +94,7 @@ async fn serve_copies(cx: Arc<Context>, peer: PublicKey, request: CopiesRequest)
             Some(CopiesResponse { absent: checked.into_iter().flatten().collect(), ..CopiesResponse::default() })
         }
         CopiesQuery::Absent(_) => None,
+        CopiesQuery::Superseded(from) => superseded::page(&cx, &subscription, from).await.ok(),
     }
 }
 
@@ -105,18 +104,6 @@ async fn if_given_up(
     key: ObjectKey,
 ) -> anyhow::Result<Option<String>> {
     Ok(given_up::is_given_up(cx, subscription, &key).await?.then(|| key.to_string()))
-}
-
-/// `None` if an application has changed the copy.
-async fn stored_copy(
-    cx: &Context,
-    subscription: &BucketSubscription,
-    put: Put,
-) -> Result<Option<StoredCopy>, TransferError> {
-    let Ok(key) = subscription.keys.local(&put.key) else { return Ok(None) };
-    let Some(mut object) = subscription.bucket.head(&key).await? else { return Ok(None) };
-    adoption::resolve(cx, &*subscription.bucket, &key, &mut object).await?;
-    Ok((origin_hash(&object) == Some(put.hash) && object.is_as_written != Some(false)).then(|| put.into()))
 }
 
 fn subscriptions_to(cx: &Context, peer: PublicKey, buckets: &BucketPair) -> Vec<Arc<BucketSubscription>> {
@@ -141,14 +128,19 @@ async fn serve_predecessor(
     peer: PublicKey,
     request: PredecessorRequest,
 ) -> Option<PredecessorResponse> {
-    let none = PredecessorResponse { predecessor: None };
     let key = ObjectKey::new(request.key).ok()?;
     let subscription = counterpart(&cx, peer, &request.buckets)?;
     let role = Some(cx.registry.role()).filter(|role| role.is_known())?;
     let is_published = cx.registry.publishes(&request.buckets.receiver_bucket, &key);
-    let Some(subscription) = subscription.filter(|_| is_published && role.sends_successors()) else {
-        return Some(none);
+    let Some(subscription) = subscription.filter(|_| is_published) else {
+        return Some(PredecessorResponse { predecessor: None, is_original: false });
     };
+    let queried = key.clone();
+    let is_original = query(&subscription, move |plan| plan.tracked(&queried).is_none()).await.ok()?;
+    let none = PredecessorResponse { predecessor: None, is_original };
+    if !role.sends_successors() {
+        return Some(none);
+    }
     let began = Instant::now();
     let Some(copy) = subscription.queries.settled_copy(key.clone()).await? else { return Some(none) };
     // The copy was stored before this HEAD, so an object that is there now was written over it.
@@ -156,7 +148,7 @@ async fn serve_predecessor(
     stamping::verify(&cx, subscription.bucket.name(), began).await.ok().filter(|is_intact| *is_intact)?;
     claims::release(&cx, &subscription, &key, copy.version.hash()).await.ok()?;
     let predecessor = Original { key: key.to_string(), hash: copy.version.hash(), version: (&copy.version).into() };
-    Some(PredecessorResponse { predecessor: Some(predecessor) })
+    Some(PredecessorResponse { predecessor: Some(predecessor), is_original: false })
 }
 
 async fn serve_deletes(cx: Arc<Context>, peer: PublicKey, request: DeletesRequest) -> Option<DeletesResponse> {

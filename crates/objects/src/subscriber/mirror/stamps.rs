@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
+use rhio_core::sources::balancer::WantedContent;
 use rhio_nats::state::subject::StateSubject;
 use rhio_net::connection::Connection;
 use rhio_replication::services::{CallError, PeerRequestError, Service};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
+use crate::integrity::query_with_log;
 use crate::publication::stamp::INTERVAL;
-use crate::subscription::mirror::{BucketStamp, StampRequest, StampResponse};
+use crate::subscription::mirror::{BucketStamp, CatalogCut, MirrorState, StampRequest, StampResponse};
+use crate::transfer::error::TransferError;
 use crate::writer::destination::Destination;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,8 +35,37 @@ pub async fn await_intact(destination: &Destination, connection: &Connection) {
     }
 }
 
-/// Asks whenever the catalog has grown.
-pub(super) async fn run(destination: &Destination) -> ! {
+/// Waits until a serial is recorded that the author has written after this entry's change. Otherwise the author's machine
+/// could be restored to a state without that change, and nobody would notice.
+pub async fn await_recorded(destination: &Destination, wanted: WantedContent) -> Result<(), TransferError> {
+    let subscription = &destination.subscription;
+    let Some(mirror) = &subscription.mirror else { return Ok(()) };
+    let recording = async {
+        // Another provider serves the catalog only while the author does not.
+        while subscription.provider() == Some(subscription.author) && record(destination, mirror, wanted).await.is_err()
+        {
+            sleep(INTERVAL).await;
+        }
+    };
+    let recorded = timeout(NOTICE_DELAY, recording).await;
+    recorded.map_err(|_| TransferError::Retry("the author cannot tell whether its bucket has gone back in time"))
+}
+
+async fn record(destination: &Destination, mirror: &MirrorState, wanted: WantedContent) -> Result<()> {
+    let Destination { cx, subscription, .. } = destination;
+    let mut stamped = mirror.stamped.lock().await;
+    if stamped.is_some_and(|cut| cut.log == wanted.log && wanted.entry < cut.entries) {
+        return Ok(());
+    }
+    let connection = cx.replication.links.get(&subscription.author).context("the author is not connected")?;
+    let (log, entries) = query_with_log(subscription, |plan| plan.received()).await?;
+    exchange(destination, &connection).await?;
+    *stamped = log.map(|log| CatalogCut { log, entries });
+    Ok(())
+}
+
+/// Asks whenever the catalog has grown, or the author has begun to stamp its bucket.
+pub(super) async fn run(destination: &Destination, mirror: &MirrorState) -> ! {
     let Destination { cx, subscription, .. } = destination;
     let mut changes = subscription.queries.changes();
     loop {
@@ -42,8 +74,12 @@ pub(super) async fn run(destination: &Destination) -> ! {
         // The next session begins with an exchange of its own.
         while let Some(connection) = cx.replication.links.get(&subscription.author)
             && subscription.provider().is_some()
-            && !exchange(destination, &connection).await.unwrap_or(false)
         {
+            let turn = mirror.stamped.lock().await;
+            if exchange(destination, &connection).await.unwrap_or(false) {
+                break;
+            }
+            drop(turn);
             sleep(INTERVAL).await;
         }
         sleep(INTERVAL).await;

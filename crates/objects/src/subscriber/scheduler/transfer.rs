@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use rhio_blobs::bucket::Content;
 use rhio_core::id::BlobHash;
@@ -14,11 +15,14 @@ use rhio_net::priority::Priority;
 use rhio_replication::status::diagnostic::Diagnostic;
 use serde::Serialize;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::bucket::origin_hash;
 use crate::events;
 use crate::stamping;
 use crate::store::transfers::Direction;
+use crate::subscriber::mirror::{rewrites, stamps};
 use crate::transfer::checkpoint;
 use crate::transfer::error::TransferError;
 use crate::writer::destination::Destination;
@@ -29,6 +33,8 @@ use crate::writer::tables::{Table, TableChanges};
 use crate::writer::{claims, delete, omitted};
 
 const ARRIVAL_SUBJECT: &str = "rhio.events.object";
+/// No storage is stopped, restored and started again in less time.
+const MIN_RESTORE_TIME: Duration = Duration::from_secs(3);
 
 /// The event that announces a stored object to local applications. Fields may be added.
 #[derive(Debug, Serialize)]
@@ -89,6 +95,37 @@ pub struct Completed {
     pub has_fetched: bool,
     /// It failed, but got further than every earlier attempt.
     pub has_advanced: bool,
+    /// When it changed a bucket whose stamp has yet to follow. Until [`Completed::stamp`], a restore would look like an
+    /// application's change of the copy.
+    pub unstamped: Option<Instant>,
+}
+
+impl Completed {
+    pub async fn stamp(mut self, destination: Arc<Destination>) -> Self {
+        if let Some(changed) = self.unstamped.take()
+            && let Err(error) = cover(&destination, &self.task, changed).await
+        {
+            self.outcome = Err(error);
+        }
+        self
+    }
+}
+
+async fn cover(destination: &Destination, task: &Task, changed: Instant) -> Result<(), TransferError> {
+    let covered = stamping::cover(&destination.cx, destination.bucket().name(), changed).await;
+    let Task::Land { put, .. } = task else {
+        return covered.or_else(|error| if stamping::is_refusal(&error) { Ok(()) } else { Err(error) });
+    };
+    covered?;
+    if changed.elapsed() < MIN_RESTORE_TIME {
+        return Ok(());
+    }
+    let found = destination.bucket().head(&destination.subscription.keys.local(&put.key)?).await?;
+    if found.is_some_and(|object| origin_hash(&object) == Some(put.hash)) {
+        Ok(())
+    } else {
+        Err(TransferError::CONCURRENT)
+    }
 }
 
 impl Transfer {
@@ -123,7 +160,10 @@ impl Transfer {
                 false
             }
         };
-        Completed { task: self.task, outcome, has_fetched: is_requested.into_inner(), has_advanced }
+        let needs_stamp =
+            matches!(outcome, Ok(Outcome::Done)) && stamping::has_stamp(&destination.cx, destination.bucket().name());
+        let unstamped = needs_stamp.then(Instant::now);
+        Completed { task: self.task, outcome, has_fetched: is_requested.into_inner(), has_advanced, unstamped }
     }
 
     async fn apply(
@@ -135,6 +175,10 @@ impl Transfer {
         let bucket = self.destination.bucket();
         let stop = &self.stop;
         let keys = &destination.subscription.keys;
+        if destination.subscription.mirror.is_some() {
+            let recording = Box::pin(stamps::await_recorded(destination, self.wanted));
+            stop.run_until_cancelled(recording).await.ok_or(TransferError::Superseded)??;
+        }
         let (put, before) = match &self.task {
             Task::Land { put, before, .. } => (put, before),
             Task::Remove { key, hash, .. } => return Box::pin(self.remove(key, *hash)).await.map(|()| Outcome::Done),
@@ -168,9 +212,10 @@ impl Transfer {
             stop.run_until_cancelled(release).await.and_then(Result::ok).ok_or(TransferError::Superseded)?;
         }
         if !self.tables.withdrawn.is_empty() {
-            Box::pin(self.tables.withdraw_markers(destination, &put.key, stop)).await?;
+            Box::pin(self.tables.withdraw_markers(destination, stop)).await?;
         }
-        let table = self.tables.is_completion.then_some(Table { destination, marker: &put.key });
+        let has_moves = self.tables.has_moves;
+        let table = self.tables.is_completion.then_some(Table { destination, marker: &put.key, has_moves });
         if let Some(table) = &table {
             Box::pin(table.set_old_parts_aside(put, &self.superseded)).await?;
         }
@@ -186,6 +231,7 @@ impl Transfer {
             _ => {}
         }
         let etag = match stored? {
+            Stored::Conflict if Box::pin(rewrites::is_succeeded(destination, put)).await? => return Ok(Outcome::Done),
             Stored::Conflict => return Ok(Outcome::Kept),
             Stored::Unchanged => return Ok(Outcome::Done),
             Stored::Written(etag) => etag,
@@ -193,7 +239,6 @@ impl Transfer {
         if let Some(table) = &table {
             Box::pin(table.finish()).await;
         }
-        stamping::cover(&destination.cx, bucket.name()).await?;
         // The author has kept its original, so no echo is due.
         if claims::is_released(&destination.subscription, &put.key) {
             claims::forget_release(&destination.cx, &destination.subscription, &put.key).await?;
@@ -222,10 +267,7 @@ impl Transfer {
             let confirming = Box::pin(omitted::confirm(&destination.cx, &destination.subscription, key, epoch));
             self.stop.run_until_cancelled(confirming).await.ok_or(TransferError::Superseded)??;
         }
-        delete::follow(destination, &local, hash, self.omitted_since.is_some(), &self.expendable, &self.stop).await?;
-        // A delete must not wait for room in the bucket. A failed write of the stamp is repeated.
-        let _ = stamping::cover(&destination.cx, destination.bucket().name()).await;
-        Ok(())
+        delete::follow(destination, &local, hash, self.omitted_since.is_some(), &self.expendable, &self.stop).await
     }
 
     /// Announces that an object is whole and readable. A repeat after a crash has the same message id. An object that

@@ -2,14 +2,16 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
-use common::buckets::{copy_files, delete, get, keys, put};
-use common::{SOON, finish};
+use common::buckets::{self, Kind, copy_files, delete, get, keys, put, wait_for_object};
+use common::s3_proxy::{Asked, Fate, S3Proxy};
+use common::{SOON, finish, start};
 use tempfile::TempDir;
 use testkit::{Cluster, eventually};
 
 use super::super::sites::{has_problem, health_is};
-use super::{FILES, KEPT, Model, equals, is_ready, move_site, running};
+use super::{FILES, KEPT, Model, configure, equals, is_ready, move_site, running};
 
 const ROLLED_BACK: &str = "bucket-rolled-back";
 
@@ -111,17 +113,73 @@ async fn a_restore_that_resets_the_times_is_no_edit() {
     a.rhio.terminate().await;
     let backup = Backup::take(a.folder());
     a.start().await;
-    for (site, key) in [(&a, "a0"), (&a, "a-new"), (&b, "b0"), (&b, "b-new")] {
-        model.put(site, key, "later on").await;
-    }
-    for site in [&a, &b] {
-        model.reaches(site).await;
-    }
+    change_at_both(&a, &b, &mut model).await;
 
     a.rhio.kill();
     backup.restore("-r");
+    // A slow restore writes this object long after the others.
+    let last = fs::File::options().write(true).open(a.folder().join(FILES).join("a0")).unwrap();
+    last.set_modified(SystemTime::now() + Duration::from_secs(10)).unwrap();
+    drop(last);
+    model.put(&a, "fresh", "after the restore").await;
     a.start().await;
     is_refilled(&a, &b, &mut model).await;
+    assert_eq!(kept(&a, "a1").await, [b"first a1"]);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn the_other_sites_edits_replace_restored_objects() {
+    let (mut a, b, mut model) = filled().await;
+    a.rhio.terminate().await;
+    let backup = Backup::take(a.folder());
+    a.start().await;
+    model.put(&a, "a1", "later on").await;
+    model.reaches(&b).await;
+    b.rhio.cli_ok(&["verify", FILES]).await;
+
+    a.rhio.kill();
+    for key in ["a1", "a2"] {
+        model.put(&b, key, "during the outage").await;
+    }
+    backup.restore("-a");
+    a.start().await;
+    is_refilled(&a, &b, &mut model).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn no_change_takes_effect_before_the_stamp_follows_it() {
+    let (mut a, mut b) = tokio::join!(buckets::cluster("a", Kind::S3), buckets::cluster("b", Kind::Folder));
+    configure(&mut a, &b, false);
+    configure(&mut b, &a, false);
+    a.rhio.allow_event("bucket-unavailable");
+    let proxy = S3Proxy::of(&mut a).await;
+    tokio::join!(a.create_bucket(FILES), b.create_bucket(FILES));
+    let mut model = Model::default();
+    model.put_many(&a, "a", 2, "first").await;
+    start(&mut a, &mut b).await;
+    model.reaches(&b).await;
+    eventually!(SOON, "equal buckets", a.rhio.cli(&["verify", FILES]).await.status.success());
+
+    let writes_stamp = |asked: &Asked| asked.is_write() && asked.path.contains("-stamp-");
+    proxy.set(move |asked| if writes_stamp(asked) { Fate::refusal(500, "InternalError") } else { Fate::Pass });
+    put(&a, FILES, "a0", "lost with the volume").await;
+    model.put(&b, "b0", "first").await;
+    wait_for_object(&a, FILES, "b0", b"first").await;
+    let attempts = proxy.count(writes_stamp) + 20;
+    eventually!(SOON, "several failed writes of the stamp", proxy.count(writes_stamp) >= attempts);
+    assert_eq!(model.compare(&b).await, Ok(()));
+
+    // The backup has the current stamp.
+    a.rhio.terminate().await;
+    put(&a, FILES, "a0", "first a0").await;
+    delete(&a, FILES, "b0").await;
+    proxy.heal();
+    a.start().await;
+    model.reaches(&a).await;
+    model.put(&a, "a1", "after the restore").await;
+    model.reaches(&b).await;
     finish(a, b).await;
 }
 
