@@ -94,6 +94,8 @@ Checks, by their name in --json:
   overlap                no subject is published from two streams
   publish_bucket,
   subscribe_bucket       the bucket can be listed; write access is not tested
+  conditional_requests   the S3 server enforces the conditions that the entry's requests need
+  move_open_files        'move' may check whether the files are open
   s3_storage_class       a storage class that rhio does not know
   s3_events              the subject, but not that the S3 server publishes to it
   blobs_dir, import_dir  the directories are usable
@@ -102,12 +104,15 @@ Checks, by their name in --json:
   bucket_space           all entries fit into blobs_dir, the state stream and the account
   relay                  it is one process, accepts a WebSocket and is trusted; admission is not
                          tested
+  relay_logins           listed only if rhio relay has nothing to bind a login to
   dns                    listed only if a name took over 2 s to resolve
   node                   the peer is connected to the daemon, or accepts a connection from this key
   access                 listed only if an entry needs 'allow', because there are several peers
   publication,
   subscription           listed only while the running daemon reports it as waiting
   daemon                 each other health problem of the running daemon
+  upgrade                listed only beside a daemon of an earlier release: each upgrade step that
+                         it needs, unless another check names it
 
 Examples:
   rhio check

@@ -26,6 +26,7 @@ mod sizing;
 mod stale_state;
 mod standby_streams;
 mod streams;
+mod upgrade;
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -96,13 +97,15 @@ pub async fn run(loaded: Loaded, verbose: bool, json: bool) -> ExitCode {
     let running: Vec<_> = plan.0.into_iter().map(|(item, probe)| (item, probe(Arc::clone(env)))).collect();
     let shared = Arc::clone(env);
     let reported = tokio::spawn(async move {
-        let (mut findings, stale) = tokio::join!(peers::joined(&shared), stale_state::check(&shared));
+        let (mut findings, stale, steps) =
+            tokio::join!(peers::joined(&shared), stale_state::check(&shared), upgrade::check(&shared));
         findings.extend(stale);
         findings.extend(readers::check(&shared).await);
         if let Some(status) = shared.daemon().await {
             findings.extend(daemon::blocked_entries(status));
             findings.extend(daemon::problems(status));
         }
+        findings.extend(steps);
         findings
     });
     let mut findings = Vec::new();

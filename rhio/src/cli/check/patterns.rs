@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use p2panda_core::SigningKey;
 use rhio_api::model::MatchState;
-use rhio_config::{Config, Node, SubscribeSubject};
-use rhio_core::patterns::{Expansion, Facts, Input, LocalStream, Outcome, PUBLISH_STREAMS, Reason, Report, expand};
-use rhio_core::settings::patterns::{is_pattern, matches, overlap};
+use rhio_config::{Node, SubscribeSubject};
+use rhio_core::patterns::{Expansion, Facts, Input, LocalStream, Outcome, Reason, Report, expand};
+use rhio_core::settings::patterns::{is_pattern, matches};
 use rhio_router::{Diagnostic, ErrorCode};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
@@ -91,7 +91,6 @@ async fn check(env: &Environment, expanded: &Expanded, report: &Report) -> Check
             let is_match = |outcome: &Outcome| matches!(outcome, Outcome::Matched | Outcome::Skipped(Reason::Standby));
             let matched = report.matches.iter().filter(|one| is_match(&one.outcome));
             results.push(matching(matched.map(|one| &one.source).collect(), "name", "nothing"));
-            results.extend(withheld_writes(&env.config, report));
         }
         Some(node) if is_pattern(node) => {
             let names = expanded.nodes.iter().filter_map(|node| node.name.as_ref());
@@ -113,21 +112,6 @@ async fn check(env: &Environment, expanded: &Expanded, report: &Report) -> Check
         results.push(CheckResult { detail: format!("stream '{}' of {}", entry.stream, result.detail), ..result });
     }
     results.into_iter().fold(about, CheckResult::and)
-}
-
-/// Explains a wildcard that also selects the copies of other nodes' streams.
-fn withheld_writes(config: &Config, report: &Report) -> Option<CheckResult> {
-    let is_wildcard = report.section == PUBLISH_STREAMS && !report.is_mirror && is_pattern(&report.selects);
-    let mut copying = config.subscribe.streams.iter().filter(|entry| is_wildcard && !entry.mirror);
-    let entry = copying.find(|entry| overlap(&entry.selector.pattern, &report.selects))?;
-    let detail = "local writes into a copy are published only after its promotion";
-    let remedy = "to write to a stream at both sites, add an entry with its exact name to 'publish.streams'";
-    // A subscription without `consumers` cannot be promoted.
-    Some(if entry.consumers.is_empty() {
-        CheckResult::warn(detail, remedy)
-    } else {
-        CheckResult::advice(detail, remedy)
-    })
 }
 
 /// An empty match is no evidence that the pattern is right.

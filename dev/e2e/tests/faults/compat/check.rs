@@ -14,7 +14,7 @@ use testkit::Cluster;
 
 use crate::compat::versions::{Version, link, site_of_0_6};
 
-const STANDBY_STEPS: [&str; 4] = ["validators", "replaced_parts", "overwrites", "shared_hub"];
+const STANDBY_STEPS: [&str; 5] = ["validators", "replaced_parts", "overwrites", "consumed_copies", "shared_hub"];
 
 /// `b` mirrors the stream of `a`, and has three of its buckets. Only `tables` has a `_SUCCESS`.
 async fn running_sites() -> (Cluster, Cluster) {
@@ -60,12 +60,17 @@ fn files(folder: &Path) -> BTreeMap<PathBuf, (Option<blake3::Hash>, SystemTime)>
     all
 }
 
-/// Each stream's settings and extent, and each bucket's keys.
-async fn stored(site: &Cluster) -> Value {
-    let listed = api(&site.client().await, "STREAM.LIST", Value::Null).await;
-    let describe = |one: &Value| json!([one["config"], one["state"]["messages"], one["state"]["last_seq"]]);
-    let streams: Vec<_> = listed["streams"].as_array().unwrap().iter().map(describe).collect();
-    json!([streams, keys(site, "tables").await, keys(site, "docs").await, keys(site, "scans").await])
+/// A stream's settings and extent.
+async fn described(site: &Cluster, stream: &str) -> Value {
+    let info = info(site, stream).await;
+    json!([info["config"], info["state"]["messages"], info["state"]["last_seq"]])
+}
+
+/// The names of the streams, the mirror, and each bucket's keys.
+async fn data(site: &Cluster) -> Value {
+    let names = api(&site.client().await, "STREAM.NAMES", Value::Null).await;
+    let buckets = [keys(site, "tables").await, keys(site, "docs").await, keys(site, "scans").await];
+    json!([names["streams"], described(site, "S").await, buckets])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -74,6 +79,7 @@ async fn beside_a_running_daemon_it_names_the_steps_until_the_upgrade() {
     let (mut a, mut b) = running_sites().await;
     let connections = |site: &Cluster| site.rhio.logs().iter().filter(|line| line.code() == "peer_connected").count();
     let connected = [connections(&a), connections(&b)];
+    let replicated = data(&b).await;
     for (site, expected) in [(&mut a, &["wait"][..]), (&mut b, &STANDBY_STEPS)] {
         link(site, Version::Current);
         // Without HTTP, it reaches the daemon over NATS, as it does from another host.
@@ -87,6 +93,7 @@ async fn beside_a_running_daemon_it_names_the_steps_until_the_upgrade() {
         }
     }
     finding(&findings(&b).await, "upgrade", "warn", "'.rhio-replaced/' ('tables')");
+    assert_eq!(data(&b).await, replicated);
     send(&a, 3..4).await;
     holds(&b, 0..4).await;
     assert_eq!([connections(&a), connections(&b)], connected);
@@ -100,24 +107,21 @@ async fn beside_a_running_daemon_it_names_the_steps_until_the_upgrade() {
     holds(&b, 0..4).await;
     let origin = info(&b, "S").await["config"]["mirror"]["external"]["api"].to_string();
     assert!(origin.contains(&b.rhio.public_key()), "{origin}");
-
-    b.rhio.terminate().await;
-    assert_eq!(steps(&findings(&b).await), [""; 0], "a stopped node is known to be upgraded");
-    b.start().await;
     finish(a, b).await;
 }
 
+/// The daemon is stopped, so that every change would be the command's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the released binary: make test-compat"]
-async fn at_a_stopped_node_it_names_the_steps_and_changes_nothing() {
+async fn it_changes_no_file_and_no_state() {
     let (a, mut b) = running_sites().await;
     b.rhio.terminate().await;
     link(&b, Version::Current);
     let files_before = files(b.rhio.folder());
-    let stored_before = stored(&b).await;
-    assert_eq!(steps(&findings(&b).await), STANDBY_STEPS);
+    let stored_before = [data(&b).await, described(&b, "RHIO").await];
+    finding(&findings(&b).await, "node", "ok", "accepts this node");
     assert_eq!(files(b.rhio.folder()), files_before);
-    assert_eq!(stored(&b).await, stored_before);
+    assert_eq!([data(&b).await, described(&b, "RHIO").await], stored_before);
 
     link(&b, Version::V0_6);
     b.start().await;
