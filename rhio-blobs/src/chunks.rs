@@ -134,11 +134,6 @@ impl<R: RecvStream> ChunkReader<R> {
         Self { recv, raw: 0, decoded: Bytes::new(), on_saved: Box::new(on_saved) }
     }
 
-    /// Reads a response that has no chunks.
-    pub fn unframed(recv: R) -> Self {
-        Self { raw: u64::MAX, ..Self::new(recv, |_| {}) }
-    }
-
     /// Starts the next chunk if the current one is used up. Returns how many of `wanted` bytes it has.
     async fn available(&mut self, wanted: usize) -> io::Result<usize> {
         if self.raw == 0 && self.decoded.is_empty() {

@@ -30,6 +30,9 @@ pub enum DecodeError {
     /// The named field has an invalid value.
     #[error("has an invalid value in field '{0}'")]
     Invalid(&'static str),
+    /// A kind of frame or of log that a later release may have added.
+    #[error("has an unknown {0}")]
+    UnknownKind(&'static str),
     /// An unsupported format version.
     #[error("has unsupported {what} format version {got}; this build supports version {known}")]
     Version {

@@ -11,7 +11,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc, oneshot, wat
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::Error;
-use crate::peers::Peers;
 use crate::request::{Barrier, Claim, QUEUE_BYTES, QueuedRead, QueuedWrite, Request, Written, size_of_write, weight};
 use crate::spec::{Member, Resolved, Spec};
 use crate::status::{Phase, Progress, Recovery, Source, State, Status};
@@ -21,10 +20,6 @@ use crate::store::Store;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much longer a write may take once it has started. It exceeds the timeout of an append.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(12);
-/// How long a write that needs a new delta format waits for the first comparison with a member.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long reads wait, once, for that comparison.
-const FIRST_COMPARISON_TIMEOUT: Duration = Duration::from_secs(1);
 /// How far a receiver of changes may fall behind.
 const MAX_CHANGES: usize = 4096;
 /// The entities of one request to the worker.
@@ -62,7 +57,6 @@ struct Shared {
     node: PublicKey,
     store: Store,
     registry: Weak<Registry>,
-    peers: Weak<dyn Peers>,
     resolved: watch::Sender<Arc<Resolved>>,
     status: watch::Sender<Status>,
     changes: broadcast::Sender<Change>,
@@ -80,7 +74,6 @@ impl Collection {
         node: PublicKey,
         store: Store,
         registry: Weak<Registry>,
-        peers: Weak<dyn Peers>,
     ) -> (Self, mpsc::UnboundedReceiver<Request>) {
         let (queue, requests) = mpsc::unbounded_channel();
         let shared = Shared {
@@ -88,7 +81,6 @@ impl Collection {
             node,
             store,
             registry,
-            peers,
             resolved: watch::Sender::new(Arc::new(Resolved::new(spec, node, &BTreeMap::new()))),
             status: watch::Sender::default(),
             changes: broadcast::Sender::new(MAX_CHANGES),
@@ -173,9 +165,6 @@ impl Collection {
     pub(crate) async fn submit(&self, mut write: Write, is_brief: bool) -> Result<Ticket, Error> {
         write.collapse_references();
         write.check()?;
-        if write.format() > 1 {
-            Box::pin(self.require_format(write.format())).await?;
-        }
         let deadline = Instant::now() + QUEUE_TIMEOUT;
         let permit =
             self.reserve(&self.0.queue_space, size_of_write(&write), deadline).await.map_err(Error::not_applied)?;
@@ -199,26 +188,6 @@ impl Collection {
         }
     }
 
-    /// Fails with 409 unless every member has reported that it reads this delta format. An older one would diverge.
-    async fn require_format(&self, format: u64) -> Result<(), Error> {
-        self.ready().await.map_err(|error| Error::not_applied(error.message))?;
-        let members = self.0.resolved.borrow().peers();
-        let mut status = self.0.status.subscribe();
-        let reported = |status: &Status, key: &Option<PublicKey>| status.formats.get(key.as_ref()?).copied();
-        let have_all_reported = |status: &Status| members.iter().all(|(_, key)| reported(status, key).is_some());
-        drop(timeout(REPORT_TIMEOUT, status.wait_for(have_all_reported)).await);
-        for (name, key) in &members {
-            let problem = match reported(&status.borrow(), key) {
-                Some(newest) if newest >= format => continue,
-                Some(_) => "runs an older one; upgrade it",
-                None => "has not reported its version to this site; connect it once",
-            };
-            let needs = "`remove` and erasure need rhio 0.4 or later at every member";
-            return Err(Error::new(409, format!("{needs}, and '{name}' {problem}, or move it to 'former_members'")));
-        }
-        Ok(())
-    }
-
     /// An entity's state. That of an unknown entity is empty.
     pub async fn state(&self, id: &str) -> Result<Arc<EntityState>, Error> {
         Ok(self.states(vec![id.to_owned()]).await?.pop().unwrap_or_default())
@@ -235,25 +204,7 @@ impl Collection {
             let read = |reply, _permit| Request::Read(QueuedRead { ids, reply, _permit });
             states.extend(self.request(&self.0.queue_space, bytes, read).await?);
         }
-        self.await_first_comparisons().await;
         Ok(states)
-    }
-
-    /// Waits until this site and each newly connected member have stored each other's delta format. A client that has read
-    /// a member's write can then rely on `remove` and erasure at both, even if one of them crashes.
-    async fn await_first_comparisons(&self) {
-        let Some(peers) = self.0.peers.upgrade() else { return };
-        let mut members = self.0.resolved.borrow().other_keys();
-        members.retain(|member| !self.0.status.borrow().compared.contains(member));
-        members.retain(|member| peers.is_connected(member));
-        if members.is_empty() {
-            return;
-        }
-        let mut status = self.0.status.subscribe();
-        let comparing = status.wait_for(|status| members.iter().all(|member| status.compared.contains(member)));
-        if timeout(FIRST_COMPARISON_TIMEOUT, comparing).await.is_err() {
-            self.report(|status| status.compared.extend(members));
-        }
     }
 
     /// The ids of the deltas that the stream held at the call, including signed ones that were rejected.
@@ -376,21 +327,6 @@ impl Collection {
         let generation = status.generation;
         let is_holding = status.recovery == Some(Recovery::Holding);
         Progress { phase, generation, deltas: status.seen, is_recovering: status.recovery.is_some(), is_holding }
-    }
-
-    /// Whether the first comparison with a member is over.
-    pub(crate) fn is_compared(&self, member: &PublicKey) -> bool {
-        self.0.status.borrow().compared.contains(member)
-    }
-
-    /// Records that it is, and that both sides have stored each other's delta format.
-    pub(crate) fn note_compared(&self, member: PublicKey) {
-        self.0.status.send_if_modified(|status| status.compared.insert(member));
-    }
-
-    /// Records the newest delta format that a member reads. It is stored before the next [`seen`](Self::seen) returns.
-    pub(crate) fn note_format(&self, member: PublicKey, format: u64) {
-        self.0.status.send_if_modified(|status| status.formats.insert(member, format) != Some(format));
     }
 
     /// Notifies a recovery that deltas are in flight.

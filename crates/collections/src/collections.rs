@@ -163,8 +163,7 @@ impl Collections {
     fn spawn(&self, spec: Spec) -> Running {
         let store = Store::new(&self.client, &self.state, &spec.name, self.lease.clone());
         let node = self.key.verifying_key().into();
-        let (collection, requests) =
-            Collection::new(spec, node, store, Arc::downgrade(&self.registry), Arc::downgrade(&self.peers));
+        let (collection, requests) = Collection::new(spec, node, store, Arc::downgrade(&self.registry));
         let stop = self.stop.child_token();
         let sync = Arc::<sync::State>::default();
         self.tasks.spawn(worker::run(collection.clone(), self.key.clone(), requests, stop.clone()));

@@ -31,7 +31,7 @@ pub enum Replication {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerError {
     NotConnected,
-    /// Its release has no collections.
+    /// Its release lacks the request.
     Unsupported,
     /// The request failed, and may be retried.
     Failed(String),

@@ -88,10 +88,6 @@ pub(crate) struct Status {
     pub(crate) caught_up: BTreeMap<PublicKey, Source>,
     /// Counts the signs that a recovery is making progress.
     pub(crate) refills: u64,
-    /// The newest delta format that each other member has reported.
-    pub(crate) formats: BTreeMap<PublicKey, u64>,
-    /// The members whose first comparison is over, so that reads no longer wait for it.
-    pub(crate) compared: BTreeSet<PublicKey>,
     /// Why erased deltas cannot be purged.
     pub(crate) purge_failure: Option<String>,
     pub(crate) history: Option<History>,

@@ -60,11 +60,6 @@ impl Write {
         parts.into_iter().flat_map(Properties::values_mut).for_each(collapse);
     }
 
-    /// The [format](crate::Delta::format) that every member must support before it is accepted.
-    pub fn format(&self) -> u64 {
-        if self.op == Op::Erase || !self.remove.is_empty() { 2 } else { 1 }
-    }
-
     /// Checks what needs no state: the id, the key, the depth, the size, and that the operation takes such values.
     /// [`plan`](crate::plan) does too; calling it earlier saves the IO.
     pub fn check(&self) -> Result<(), WriteError> {

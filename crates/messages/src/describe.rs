@@ -60,15 +60,12 @@ impl Service for Describe {
 #[derive(Serialize, Deserialize)]
 struct Request {
     filter: String,
-    /// The only source stream. rhio 0.4 ignores it.
+    /// The only source stream.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     stream: Option<String>,
-    #[serde(default)]
     consumers: Vec<String>,
-    /// Also list consumers that are not durable. rhio 0.4 does not set this, and would copy them.
-    #[serde(default)]
+    /// Always set, because an author on 0.6 lists only durable consumers without it.
     with_ephemeral: bool,
-    #[serde(default)]
     with_summary: bool,
 }
 
@@ -192,7 +189,6 @@ struct Query {
     filter: Filter,
     stream: Option<String>,
     consumers: ConsumerPatterns,
-    with_ephemeral: bool,
     with_summary: bool,
     catch_up_by: Instant,
 }
@@ -201,25 +197,17 @@ impl Query {
     /// Whether to list an ephemeral consumer. One that only `*` selects and that ends with its client needs no copy.
     fn lists_ephemeral(&self, consumer: &ConsumerSnapshot) -> bool {
         let named = ConsumerPatterns(self.consumers.0.iter().filter(|it| *it != "*").cloned().collect());
-        self.with_ephemeral && (named.matches(&consumer.name) || consumer.outlives_client())
+        named.matches(&consumer.name) || consumer.outlives_client()
     }
 
     fn parse(peer: PublicKey, request: Request) -> anyhow::Result<Self> {
-        let Request { filter, stream, consumers, with_ephemeral, with_summary } = request;
+        let Request { filter, stream, consumers, with_summary, .. } = request;
         let is_valid =
             consumers.len() <= ConsumerPatterns::MAX && consumers.iter().all(|it| ConsumerPatterns::is_valid(it));
         ensure!(is_valid, "the consumer patterns are invalid");
         let filter = Filter::parse(&filter).context("the filter is invalid")?;
         let catch_up_by = Instant::now() + CATCH_UP_TIMEOUT;
-        Ok(Self {
-            peer,
-            filter,
-            stream,
-            consumers: ConsumerPatterns(consumers),
-            with_ephemeral,
-            with_summary,
-            catch_up_by,
-        })
+        Ok(Self { peer, filter, stream, consumers: ConsumerPatterns(consumers), with_summary, catch_up_by })
     }
 }
 

@@ -38,7 +38,7 @@ pub struct DescribedStream {
     pub config: Map<String, Value>,
     /// Stored bytes per message; `None` if it is empty.
     pub average_size: Option<u64>,
-    /// Only on request, and from rhio 0.6 on.
+    /// Only on request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub summary: Option<Summary>,
     pub first_seq: u64,
@@ -55,7 +55,7 @@ pub struct DescribedStream {
     /// (`is_standby`) are copies of another site's.
     #[serde(default)]
     pub demoted: Vec<String>,
-    /// The last promotion of each consumer that has had one; `None` from rhio 0.4.
+    /// The last promotion of each consumer that has had one. `None` only in a snapshot that an earlier release has stored.
     #[serde(default)]
     pub terms: Option<BTreeMap<String, Term>>,
     /// A selected consumer that is not listed because it has no leader.
@@ -109,7 +109,7 @@ impl DescribedStream {
             true if self.demoted.contains(&consumer.name) => Role::Demoted,
             true => Role::Copy,
         };
-        let term = self.terms.as_ref().map(|terms| terms.get(&consumer.name).copied().unwrap_or_default());
+        let term = self.terms.as_ref().and_then(|terms| terms.get(&consumer.name)).copied().unwrap_or_default();
         ConsumerAtSite { role, term, is_unused: consumer.is_unused(self.first_seq) }
     }
 

@@ -32,6 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// While producers may run, this site's messages may take this long to reach the source.
 const IN_FLIGHT_NANOS: u64 = 10_000_000_000;
+const NO_SUMMARY: &str = "the author's response lacks the stream's summary";
 
 /// The producers at the source, during a comparison.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -64,9 +65,8 @@ pub fn compare_settings<'a>(cx: &'a Context, subscription: &'a Subscription) -> 
         let create = subscription.create();
         create.iter().for_each(|create| local.mark_overridden(create));
         let coverage = if create.is_some() { Coverage::CreatedForSubjects } else { Coverage::Subjects };
-        // A release before 0.6 sends no summary, and a move by subject from there has to keep working.
-        for Summary { settings: source, .. } in description.streams.iter().filter_map(|stream| stream.summary.as_ref())
-        {
+        for stream in &description.streams {
+            let source = &stream.summary.as_ref().context(NO_SUMMARY)?.settings;
             let differences = Comparison { source, local: &local, copy_at: CopyAt::Unknown, coverage }.differences();
             ensure!(differences.is_empty(), "stream '{}' differs from its source: {differences}", subscription.stream);
         }
@@ -213,7 +213,7 @@ pub fn require_equal(found: &Verification) -> Result<()> {
 }
 
 fn summary_in(mut streams: Vec<DescribedStream>) -> Result<Summary> {
-    streams.pop().and_then(|stream| stream.summary).context("the author's release cannot summarize it; upgrade it")
+    streams.pop().and_then(|stream| stream.summary).context(NO_SUMMARY)
 }
 
 fn side(summary: &Summary) -> Result<Side<'_>> {

@@ -8,7 +8,7 @@ use rhio_core::mirrors::capacity::Limits;
 use rhio_core::ranges::Ranges;
 use rhio_nats::mirror::contents::{Digest, Page};
 use rhio_nats::mirror::stream::Config;
-use rhio_net::protocol::{mirror, service};
+use rhio_net::protocol::service;
 use rhio_replication::services::{Codec, Json, Service};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,6 @@ pub struct Contents;
 
 impl Service for Contents {
     const NAME: &'static str = service::MIRROR_CONTENTS;
-    const CAPABILITY: &'static str = mirror::CAPABILITY;
     type Request = Request;
     /// A signed [`Answer`].
     type Response = Bytes;

@@ -98,10 +98,10 @@ pub struct ConsumerSnapshot {
     pub waiting: u64,
     /// Whether rhio has paused it.
     pub is_standby: bool,
-    /// Deliveries since it was created or reset. 0.4 peers do not send it.
+    /// Deliveries since it was created or reset. A snapshot that 0.4 has stored lacks it.
     #[serde(default)]
     pub deliveries: u64,
-    /// A client subscribes to the delivery subject of this push consumer. 0.4 and 0.5 peers do not send it.
+    /// A client subscribes to the delivery subject of this push consumer. An older stored snapshot lacks it.
     #[serde(default)]
     pub is_bound: Option<bool>,
     /// The settings of `config` that are not in effect.

@@ -1,12 +1,13 @@
-//! A QUIC connection with a peer, with its protocol version, its send state, and the peer's capabilities: the names of
-//! the optional protocol features that it supports, which each side sends after the handshake.
+//! A QUIC connection with a peer, with its send state and the peer's capabilities: the names of the protocol features
+//! that it supports, which each side sends after the handshake.
 
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use iroh::endpoint::{ConnectionError, RecvStream, SendStream, VarInt};
+use iroh::endpoint::{ConnectionError, ReadError, ReadToEndError, RecvStream, SendStream, VarInt};
+use rhio_core::codec::DecodeError;
 use rhio_core::wire::CloseCode;
 use rhio_core::wire::packed::Effort;
 use tokio::sync::SetOnce;
@@ -15,11 +16,11 @@ use tokio::time::Instant;
 use crate::congestion::send_state::SendState;
 use crate::congestion::windows::{MAX_CONTENT_STREAMS, MAX_LIVE_STREAMS, MAX_USER_STREAMS};
 use crate::priority::{Flow, Priority, StreamLimits, StreamPermit};
-use crate::protocol::{Capabilities, Version};
+use crate::protocol::Capabilities;
 use crate::quic::Quic;
 use crate::savings::Savings;
 
-/// How long after the handshake [`Connection::supports`] waits for the peer's capabilities.
+/// How long after the handshake a node waits for the peer's capabilities.
 const CAPABILITIES_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection. Cheap to clone; it ends when it is closed, or when the last clone is dropped.
@@ -28,7 +29,6 @@ pub struct Connection {
     pub(crate) quic: Quic,
     pub(crate) send_state: Arc<SendState>,
     content_streams: Arc<StreamLimits>,
-    version: Version,
     capabilities: Arc<SetOnce<Capabilities>>,
     established: Instant,
     ephemeral: bool,
@@ -108,26 +108,24 @@ impl From<ConnectionError> for CloseReason {
 }
 
 impl Connection {
-    pub(crate) fn new(quic: Quic, send_state: Arc<SendState>, version: Version, ephemeral: bool) -> Self {
-        let capabilities = Arc::new(SetOnce::new_with((version == Version::V1).then(Capabilities::default)));
+    pub(crate) fn new(quic: Quic, send_state: Arc<SendState>, ephemeral: bool) -> Self {
+        let capabilities = Arc::default();
         let content_streams = Arc::new(StreamLimits::new([MAX_CONTENT_STREAMS, MAX_LIVE_STREAMS, MAX_USER_STREAMS]));
         let established = Instant::now();
         let savings = Savings::default();
-        Self {
-            quic,
-            send_state,
-            content_streams,
-            version,
-            capabilities,
-            established,
-            ephemeral,
-            is_metered: false,
-            savings,
-        }
+        Self { quic, send_state, content_streams, capabilities, established, ephemeral, is_metered: false, savings }
     }
 
     pub(crate) fn with_metered(self, is_metered: bool) -> Self {
         Self { is_metered, ..self }
+    }
+
+    /// A peer with the ALPN identifier of the first releases sends no capabilities, and has none.
+    pub(crate) fn with_outdated_alpn(self, is_outdated: bool) -> Self {
+        if is_outdated {
+            let _ = self.capabilities.set(Capabilities::default());
+        }
+        self
     }
 
     /// Whether the handshake has selected rare keep-alives. Periodic requests should be rare too.
@@ -145,35 +143,39 @@ impl Connection {
         self.ephemeral
     }
 
-    pub fn version(&self) -> Version {
-        self.version
-    }
-
-    /// The peer's capabilities; `None` until they arrive. On protocol version 1 they are empty from the start.
+    /// The peer's capabilities; `None` until they arrive.
     pub fn capabilities(&self) -> Option<&Capabilities> {
         self.capabilities.get()
     }
 
-    /// Whether the peer has a capability. Waits for its list, which takes at most one round trip after the handshake;
-    /// `false` when the connection ends first or the list is overdue.
-    pub async fn supports(&self, capability: &str) -> bool {
-        self.try_supports(capability).await == Some(true)
+    /// Whether the peer is known to be too old to replicate with.
+    pub fn is_outdated(&self) -> bool {
+        self.capabilities().is_some_and(Capabilities::is_outdated)
     }
 
-    /// Like [`Self::supports`], but `None` if the list has not arrived. Use it where a safeguard may be skipped only
-    /// for a peer that is known to lack it.
-    pub async fn try_supports(&self, capability: &str) -> Option<bool> {
+    /// Waits for the peer's capabilities, which it sends once it has admitted this node. That takes at most one round
+    /// trip after the handshake. `None` if the connection ends first, they are overdue, or the peer is outdated.
+    pub async fn negotiated(&self) -> Option<&Capabilities> {
         tokio::select! {
             biased;
-            capabilities = self.capabilities.wait() => Some(capabilities.contains(capability)),
+            capabilities = self.capabilities.wait() => Some(capabilities).filter(|_| !self.is_outdated()),
             _ = self.closed() => None,
             () = tokio::time::sleep_until(self.established + CAPABILITIES_TIMEOUT) => None,
         }
     }
 
-    /// Records the peer's capabilities. They do not change during a connection.
-    pub(crate) fn set_capabilities(&self, capabilities: Capabilities) {
+    /// Reads and records the peer's capabilities, unless the connection ends first. Call it only once.
+    pub async fn receive_capabilities(&self) -> Result<(), DecodeError> {
+        let Ok(mut stream) = self.accept_uni().await else { return Ok(()) };
+        let capabilities = match stream.read_to_end(Capabilities::MAX_FRAME_LEN).await {
+            Ok(frame) => Capabilities::decode(frame.into())?,
+            Err(ReadToEndError::TooLong | ReadToEndError::Read(ReadError::Reset(_))) => {
+                return Err(DecodeError::Invalid("length of the capabilities stream"));
+            }
+            Err(ReadToEndError::Read(_)) => return Ok(()),
+        };
         let _ = self.capabilities.set(capabilities);
+        Ok(())
     }
 
     /// Schedules a response of `len` bytes. A short one that a user waits for is expedited, ahead of buffered data.

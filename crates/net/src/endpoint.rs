@@ -29,7 +29,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::congestion::LibraryController;
 use crate::congestion::windows::WindowBudget;
 use crate::connection::Connection;
-use crate::protocol::{Alpns, Version};
+use crate::protocol::Alpns;
 use crate::{relay, udp};
 use acceptor::{Acceptor, HandshakeLimits};
 use port_search::PortSearch;
@@ -83,7 +83,7 @@ impl Network {
         network_id: &str,
         port: u16,
     ) -> Result<(Self, mpsc::Receiver<Connection>), NetworkError> {
-        Self::bind_with_max_version(key, network_id, port, Version::LATEST).await
+        Self::bind_with_transport(key, network_id, port, &Transport::loopback()).await
     }
 
     /// Binds the port (0 picks one) and starts accepting. Inbound connections arrive on the receiver.
@@ -96,18 +96,7 @@ impl Network {
         port: u16,
         transport: &Transport,
     ) -> Result<(Self, mpsc::Receiver<Connection>), NetworkError> {
-        Self::bind_with(key, Alpns::new(network_id, Version::LATEST), port, transport, HandshakeLimits::default()).await
-    }
-
-    /// As [`bind`](Self::bind), offering no protocol version after `latest`. Tests stand in for older nodes with it.
-    pub async fn bind_with_max_version(
-        key: &SigningKey,
-        network_id: &str,
-        port: u16,
-        latest: Version,
-    ) -> Result<(Self, mpsc::Receiver<Connection>), NetworkError> {
-        Self::bind_with(key, Alpns::new(network_id, latest), port, &Transport::loopback(), HandshakeLimits::default())
-            .await
+        Self::bind_with(key, Alpns::new(network_id), port, transport, HandshakeLimits::default()).await
     }
 
     pub(crate) async fn bind_with(

@@ -16,6 +16,7 @@ mod joining;
 mod metered;
 mod negotiation;
 mod outages;
+mod outdated;
 mod paths;
 pub mod report;
 
@@ -109,14 +110,23 @@ struct Link {
     dialled: bool,
     /// It was dialled only because of an introduction. It stays open after the introduction expires.
     is_introduced: bool,
+    /// The peer was outdated, so the connection is not used before its capabilities arrive.
+    is_on_probation: bool,
     since: SystemTime,
     /// The receive window that `resize_windows` has last set, in bytes; 0 before that.
     window: u32,
 }
 
+impl Link {
+    fn is_usable(&self) -> bool {
+        let is_trusted = self.connection.capabilities().map_or(!self.is_on_probation, |all| !all.is_outdated());
+        is_trusted && self.connection.close_reason().is_none()
+    }
+}
+
 /// The open connection that requests use: an outbound one if there is any.
 fn preferred(links: &[Link]) -> Option<&Link> {
-    links.iter().rev().filter(|link| link.connection.close_reason().is_none()).max_by_key(|link| link.dialled)
+    links.iter().rev().filter(|link| link.is_usable()).max_by_key(|link| link.dialled)
 }
 
 /// Waits until the peer has admitted an outbound connection. There is no explicit confirmation: a peer that refuses
@@ -153,6 +163,8 @@ struct Inner {
     outages: Mutex<HashMap<PublicKey, outages::Unanswered>>,
     /// The peers whose last capabilities said that they are metered.
     metered: Mutex<HashSet<PublicKey>>,
+    /// When each outdated peer was last refused.
+    outdated: Mutex<HashMap<PublicKey, Instant>>,
     changed: watch::Sender<u64>,
     streams: mpsc::Sender<Incoming>,
     tasks: TaskTracker,
@@ -183,6 +195,7 @@ impl Links {
             losses: Mutex::default(),
             outages: Mutex::default(),
             metered: Mutex::default(),
+            outdated: Mutex::default(),
             changed: watch::Sender::new(0),
             streams,
             tasks: TaskTracker::new(),
@@ -287,14 +300,14 @@ impl Links {
     /// All live connections. A peer can have several.
     pub fn connections(&self) -> Vec<(PublicKey, Connection)> {
         let live = self.inner.live.lock();
-        let all = live.iter().flat_map(|(peer, links)| links.iter().map(|link| (*peer, link.connection.clone())));
-        all.filter(|(_, connection)| connection.close_reason().is_none()).collect()
+        let links = live.iter().flat_map(|(peer, links)| links.iter().map(move |link| (*peer, link)));
+        links.filter(|(_, link)| link.is_usable()).map(|(peer, link)| (peer, link.connection.clone())).collect()
     }
 
     pub fn outbound_connections(&self) -> Vec<(PublicKey, Connection)> {
         let live = self.inner.live.lock();
         let links = live.iter().flat_map(|(peer, links)| links.iter().map(move |link| (*peer, link)));
-        let dialled = links.filter(|(_, link)| link.dialled && link.connection.close_reason().is_none());
+        let dialled = links.filter(|(_, link)| link.dialled && link.is_usable());
         dialled.map(|(peer, link)| (peer, link.connection.clone())).collect()
     }
 
@@ -317,6 +330,9 @@ impl Links {
             let mut record = self.inner.stats.lock().get(&peer);
             for link in links {
                 record.add_traffic(&link.connection);
+            }
+            if self.is_outdated(&peer) {
+                record.last_error = Some(ConnectionFailure::Outdated);
             }
             let endpoints = directory.nodes.get(&peer).map(Vec::as_slice).unwrap_or_default();
             PeerReport {
@@ -360,7 +376,9 @@ impl Links {
                 biased;
                 Ok(connection) = dial => {
                     self.register(*peer, connection.clone(), Direction::Outbound);
-                    return connection;
+                    if !connection.is_outdated() && !self.is_outdated(peer) {
+                        return connection;
+                    }
                 }
                 connection = self.wait(peer) => return connection,
             }
@@ -500,6 +518,7 @@ impl Links {
         connection.send_state.set_max_rate(self.inner.directory.read().max_rates.get(&peer).copied());
         self.end_outage(&peer);
         let is_introduced = dialled && self.is_only_introduced(&peer);
+        let is_on_probation = self.is_outdated(&peer);
         {
             let mut live = self.inner.live.lock();
             live.retain(|peer, links| {
@@ -535,7 +554,14 @@ impl Links {
                 self.close_if_dead(peer, older.connection.clone(), connection.clone());
             }
             let since = SystemTime::now();
-            links.push(Link { connection: connection.clone(), dialled, is_introduced, since, window: 0 });
+            links.push(Link {
+                connection: connection.clone(),
+                dialled,
+                is_introduced,
+                is_on_probation,
+                since,
+                window: 0,
+            });
             self.resize_windows(&mut live);
             self.inner.stats.lock().update(peer, |record| record.connects += 1);
         }
@@ -547,11 +573,11 @@ impl Links {
             self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(following));
         }
         let links = self.clone();
-        self.inner.tasks.spawn(async move { links.serve(peer, connection, dialled).await });
+        self.inner.tasks.spawn(async move { links.serve(peer, connection, dialled, is_on_probation).await });
     }
 
     /// Exchanges capabilities and passes on the streams that the peer opens, until the connection closes.
-    async fn serve(&self, peer: PublicKey, connection: Connection, dialled: bool) {
+    async fn serve(&self, peer: PublicKey, connection: Connection, dialled: bool, mut is_on_probation: bool) {
         let mut admitted = pin!(until_admitted(&connection, dialled));
         // A removed peer has no name by the time it is disconnected.
         let peer_name = self.name(&peer);
@@ -563,6 +589,11 @@ impl Links {
                 biased;
                 () = self.inner.stop.cancelled() => break,
                 () = &mut exchange => {
+                    self.check_release(peer, &connection);
+                    if connection.close_reason().is_some() && (is_on_probation || connection.is_outdated()) {
+                        break;
+                    }
+                    is_on_probation = false;
                     self.record_metered(peer, &connection);
                     continue;
                 }
@@ -571,13 +602,13 @@ impl Links {
                     connection.close(CloseCode::Done);
                     continue;
                 }
-                () = &mut admitted, if !is_established => {
+                () = &mut admitted, if !is_established && !is_on_probation => {
                     is_established = true;
                     let direction = if dialled { "out" } else { "in" };
                     info!(code = "peer_connected", peer = %peer, peer_name, direction, "connected to peer");
                     continue;
                 }
-                accepted = connection.accept_bi() => accepted,
+                accepted = connection.accept_bi(), if !is_on_probation => accepted,
             };
             let Ok((send, recv)) = accepted else { break };
             let writer = FrameWriter::on(&connection, send);

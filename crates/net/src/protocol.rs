@@ -1,12 +1,12 @@
-//! Protocol versions and their wire formats, without IO. `docs/design/protocol.md` has the rules for extending them.
+//! The wire formats of the peer protocol, without IO. `docs/design/protocol.md` has the rules for extending them.
 
+mod alpn;
 mod capabilities;
 pub mod compact;
 pub mod content;
 pub mod delta;
 pub mod exists;
 pub mod extension;
-mod header;
 pub mod join;
 pub mod mirror;
 pub mod notices;
@@ -19,9 +19,11 @@ pub mod skipped;
 pub mod source_stream;
 pub mod sponsorship;
 pub mod token;
-mod version;
 
-pub use capabilities::{Capabilities, METERED};
-pub use header::{Header, MAX_FIELDS_LEN, UNSUPPORTED, is_unknown_request};
-pub(crate) use version::Alpns;
-pub use version::Version;
+pub(crate) use alpn::Alpns;
+pub use alpn::PROTOCOL_VERSION;
+pub use capabilities::{Capabilities, METERED, OUTDATED_PEER, is_optional};
+
+/// The stream error code for an unknown request. It shares the number space of [`rhio_core::wire::CloseCode`], which
+/// reads it as `Unavailable`.
+pub const UNSUPPORTED: u32 = 11;

@@ -1,7 +1,7 @@
 //! Typed requests to a peer: one request frame and one response frame on a QUIC stream of their own.
 //!
-//! The client checks that the peer has announced the feature, and uses [`call`]. The server uses [`receive`] and
-//! [`send`]. The caller adds a timeout: a fixed one, or an [`IdleTimeout`] if other traffic may delay the frame.
+//! The client uses [`call`], and the server [`receive`] and [`send`]. The caller adds a timeout: a fixed one, or an
+//! [`IdleTimeout`] if other traffic may delay the frame.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub const FRAME_TIMEOUT: Duration = Duration::from_secs(600);
 /// Fewer bytes than this within an [`IdleTimeout`] are only keep-alives.
 const KEEPALIVE_BYTES: u64 = 64 * 1024;
 
-/// The payload of an [extension frame](crate::protocol::extension), which belongs to an optional protocol feature.
+/// The payload of an [extension frame](crate::protocol::extension).
 pub trait Message: Sized {
     /// The byte in the frame's header that identifies this message type.
     const KIND: u8;

@@ -1,6 +1,6 @@
 //! A standby's UDP proxy to the leader. With high availability a node has several instances: the leader replicates, and
 //! the standbys wait to take over. A peer's packets may reach any instance. Most peers then find the leader by trying
-//! other source ports. This proxy serves the rest: older nodes, and those behind a load balancer with source affinity.
+//! other source ports. This proxy serves the rest: those behind a load balancer with source affinity.
 //!
 //! Like NAT, it gives each source address its own upstream socket. It ignores a new source for [`HOLD_OFF`], so that a
 //! peer that can reach the leader directly does. Packets stay encrypted between the peer and the leader.

@@ -1,6 +1,6 @@
 //! Reads and writes length-prefixed frames on a QUIC stream, with compression and backpressure.
 //!
-//! A frame is a basic [`Frame`], or an [`extension`] of an optional protocol feature. A batch is the frame that carries
+//! A frame is a basic [`Frame`], or an [`extension`]. A batch is the frame that carries
 //! messages. On a slow link it is sent packed (compressed with zstd), or [`compact`] (without the fields that the
 //! receiver can compute, and compressed against the history of earlier batches). A later stream can [`resume`] a batch
 //! that was interrupted.
@@ -16,12 +16,12 @@ use iroh::endpoint::{ReadError, RecvStream, WriteError};
 pub use iroh::endpoint::{SendStream, VarInt};
 use rhio_core::backoff::{Backoff, Delays};
 use rhio_core::codec::DecodeError;
-use rhio_core::wire::{CloseCode, Frame, HEADER_LEN, packed};
+use rhio_core::wire::{CloseCode, Frame, FrameHeader, HEADER_LEN, packed};
 use thiserror::Error;
 
 use crate::congestion::send_state::{SMALL_FRAME_LEN, SendState};
 use crate::connection::Connection;
-use crate::protocol::{Header, UNSUPPORTED, Version, compact, extension, resume};
+use crate::protocol::{UNSUPPORTED, compact, extension, resume};
 use crate::savings::{SavingMethod, Savings};
 pub use buffer::FramePrefix;
 use buffer::ReadBuffer;
@@ -41,8 +41,6 @@ const COMPRESSION_BACKOFF: Backoff<u32> = Backoff::new(4, 256);
 const MAX_READ_LEN: usize = 256 * 1024;
 /// Bytes that are allocated on the header's length alone. An ordinary batch fits.
 const MAX_PREALLOCATION: usize = 1024 * 1024;
-/// The kind of a [`packed`] batch.
-const PACKED_BATCH: u8 = 132;
 /// Above this many bytes per second, a backlog is CPU-bound, and hashing it again for compact frames would slow it.
 const MAX_COMPACT_RATE: u64 = 25_000_000;
 
@@ -102,7 +100,6 @@ impl From<WriteError> for StreamError {
 
 pub struct FrameReader {
     stream: RecvStream,
-    version: Version,
     buffer: ReadBuffer,
     received: u64,
     compact: Option<Box<compact::Decoder>>,
@@ -112,15 +109,15 @@ pub struct FrameReader {
 }
 
 impl FrameReader {
-    /// Reads frames of protocol version 1 from this stream.
+    /// Reads from a bare stream.
     pub fn new(stream: RecvStream) -> Self {
         let buffer = ReadBuffer::default();
-        Self { stream, version: Version::V1, buffer, received: 0, compact: None, is_requester: false, savings: None }
+        Self { stream, buffer, received: 0, compact: None, is_requester: false, savings: None }
     }
 
-    /// Reads from this stream of a connection, in the connection's protocol version.
+    /// Reads from this stream of a connection, and counts its savings.
     pub fn on(connection: &Connection, stream: RecvStream) -> Self {
-        Self { version: connection.version(), savings: Some(connection.savings().clone()), ..Self::new(stream) }
+        Self { savings: Some(connection.savings().clone()), ..Self::new(stream) }
     }
 
     /// Takes over the prefix that an earlier stream has left in `keeper`, and leaves its own there when it is dropped.
@@ -137,14 +134,14 @@ impl FrameReader {
         let Some(header) = self.peek_header().await? else {
             return if self.buffer.bytes.is_empty() { Ok(None) } else { Err(StreamError::Truncated) };
         };
-        if self.is_requester && self.version >= Version::V2 && extension::kind(header) == Some(compact::KIND) {
+        if self.is_requester && extension::kind(header) == Some(compact::KIND) {
             return self.next_compact(header).await.map(Some);
         }
-        let is_packed = header[1] == PACKED_BATCH;
-        let header = Header::decode(header, self.version)?;
+        let header = FrameHeader::decode(header)?;
         let payload = self.take_frame(HEADER_LEN + header.len).await?.slice(HEADER_LEN..);
-        let unpacked_len = payload.first_chunk().filter(|_| is_packed).map(|len| u32::from_be_bytes(*len) as usize);
-        let frame = header.frame(payload)?;
+        let unpacked_len =
+            payload.first_chunk().filter(|_| header.is_packed()).map(|len| u32::from_be_bytes(*len) as usize);
+        let frame = Frame::decode(header, payload)?;
         if let Some(unpacked_len) = unpacked_len {
             self.count_saved(SavingMethod::Compression, unpacked_len.saturating_sub(header.len));
         }
@@ -154,7 +151,7 @@ impl FrameReader {
     /// Handles the [`resume`] frame that may precede a batch. Cancel-safe.
     async fn read_preamble(&mut self) -> Result<(), StreamError> {
         let Some(header) = self.peek_header().await? else { return Ok(()) };
-        match extension::kind(header).filter(|_| self.version >= Version::V2) {
+        match extension::kind(header) {
             Some(resume::RESPONSE) if !self.buffer.inherited.is_empty() => {
                 self.take_empty(header, resume::RESPONSE).await?;
                 self.buffer.bytes = std::mem::take(&mut self.buffer.inherited);
@@ -215,7 +212,7 @@ impl FrameReader {
 
     /// The same if the next frame is of this kind. Any other stays unread.
     pub async fn optional_extension(&mut self, kind: u8, max_len: usize) -> Result<Option<Bytes>, StreamError> {
-        let is_next = self.version >= Version::V2 && self.peek_header().await?.and_then(extension::kind) == Some(kind);
+        let is_next = self.peek_header().await?.and_then(extension::kind) == Some(kind);
         if is_next { self.next_extension(kind, max_len).await } else { Ok(None) }
     }
 
@@ -330,7 +327,7 @@ impl FrameWriter {
         self.send_bytes(frame.encode()).await
     }
 
-    /// Sends an [`extension`] frame. The peer must have its capability. Not cancel-safe.
+    /// Sends an [`extension`] frame. Not cancel-safe.
     pub async fn send_extension(&mut self, kind: u8, payload: &[u8]) -> Result<(), StreamError> {
         self.send_bytes(extension::encode(kind, payload)).await
     }
@@ -341,7 +338,7 @@ impl FrameWriter {
     }
 
     /// Sends the chunks of an encoded batch on a stream that the peer opened: as a [`compact`] frame where the path gains
-    /// from that and the peer is known to accept it. Not cancel-safe.
+    /// from that. Not cancel-safe.
     pub async fn send_batch(&mut self, connection: &Connection, chunks: Vec<Bytes>) -> Result<(), StreamError> {
         if let Some(remainder) = self.interrupted.take().and_then(|prefix| prefix.remainder(&chunks.concat().into())) {
             drop(chunks);
@@ -349,7 +346,6 @@ impl FrameWriter {
             return self.write_frame(&[extension::encode(resume::RESPONSE, &[]), remainder.bytes]).await;
         }
         let send_state = &connection.send_state;
-        let supports = |name| connection.capabilities().is_some_and(|peer| peer.contains(name));
         let frame = match chunks.as_slice() {
             [frame] => frame.clone(),
             // Only compression needs the frame in one piece.
@@ -362,13 +358,10 @@ impl FrameWriter {
         // frames and on slow or unmeasured paths (`None` is below any rate). A local path gets one too, because there
         // `effort` is `None` unless the operator has set `compression: always`.
         let is_local = send_state.min_rtt() < Duration::from_millis(1) && send_state.max_rate().is_none();
-        let effort = send_state.effort().filter(|_| {
-            let is_cheap =
-                frame.len() <= SMALL_FRAME_LEN || send_state.usable_rate() < Some(MAX_COMPACT_RATE) || is_local;
-            is_cheap && supports(compact::CAPABILITY)
-        });
+        let is_cheap = frame.len() <= SMALL_FRAME_LEN || send_state.usable_rate() < Some(MAX_COMPACT_RATE) || is_local;
+        let effort = send_state.effort().filter(|_| is_cheap);
         let Some(effort) = effort else { return self.send_bytes(frame).await };
-        if self.compact.is_none() || frame.len() < resume::MIN_RESET_LEN || !supports(resume::CAPABILITY) {
+        if self.compact.is_none() || frame.len() < resume::MIN_RESET_LEN {
             let compact = self.compact.get_or_insert_default().encode(&frame, effort);
             return self.send_bytes(compact.unwrap_or(frame)).await;
         }

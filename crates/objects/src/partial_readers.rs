@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_net::connection::Connection;
 use rhio_net::links::Incoming;
-use rhio_net::protocol::partial::{CAPABILITY, MAX_LEN, NOTICE};
+use rhio_net::protocol::partial::{MAX_LEN, NOTICE};
 use rhio_net::stream::{self, FrameReader, FrameWriter, StreamError};
 use rhio_replication::runtime::timeouts::RESPONSE_TIMEOUT;
 use tokio::time::timeout;
@@ -43,15 +43,12 @@ impl PartialReaders {
     }
 }
 
-/// Sends the notice if the author supports it. It holds until the result is dropped.
-pub async fn notify(author: &Connection, bucket: &str) -> Result<Option<(FrameWriter, FrameReader)>, StreamError> {
+/// Sends the notice. It holds until the result is dropped.
+pub async fn notify(author: &Connection, bucket: &str) -> Result<(FrameWriter, FrameReader), StreamError> {
     let send = async {
-        if !author.supports(CAPABILITY).await {
-            return Ok(None);
-        }
         let (mut writer, reader) = stream::open(author).await?;
         writer.send_extension(NOTICE, bucket.as_bytes()).await?;
-        Ok(Some((writer, reader)))
+        Ok((writer, reader))
     };
     timeout(RESPONSE_TIMEOUT, send).await.map_err(|_| StreamError::Timeout)?
 }

@@ -119,9 +119,7 @@ pub async fn resume_pull<E: PeerError>(
 ) -> Result<(FrameWriter, FrameReader), E> {
     let request = async {
         let (mut writer, mut reader) = stream::open(connection).await?;
-        if let Some(prefix) = reader.resume(interrupted)
-            && connection.supports(resume::CAPABILITY).await
-        {
+        if let Some(prefix) = reader.resume(interrupted) {
             writer.send_extension(resume::REQUEST, &prefix.encode()).await?;
         }
         writer.send(&Frame::Pull(pull)).await?;

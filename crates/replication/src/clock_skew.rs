@@ -123,13 +123,6 @@ async fn serve(cx: Arc<Context>, peer: PublicKey, request: Request) -> Option<Mi
 }
 
 async fn monitor(cx: Arc<Context>, clock: Arc<PeerClock>, connection: Connection) {
-    // On a congested link, the capabilities can arrive after `supports` has timed out.
-    while connection.try_supports(CLOCK).await.is_none() {
-        sleep(STEP_INTERVAL).await;
-    }
-    if !connection.supports(CLOCK).await {
-        return;
-    }
     let mut must_report_step = false;
     let mut is_outdated = false;
     let mut retries = 0;

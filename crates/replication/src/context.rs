@@ -8,6 +8,7 @@ use rhio_core::settings::router::Forwarding;
 use rhio_nats::state::StateStore;
 use rhio_net::discovery::gossip::Gossip;
 use rhio_net::links::Links;
+use rhio_net::links::report::ConnectionFailure;
 use rhio_net::relay::failure::{FailureKind, RelayFailure};
 
 use super::grants::Grants;
@@ -73,10 +74,12 @@ impl Context {
         Diagnostic::new(ErrorCode::PeerRefusesConnection, message)
     }
 
-    /// Like [`Self::unreachable`], but never reports a refusal.
+    /// Like [`Self::unreachable`], but never reports a refusal by the peer.
     pub fn not_connected(&self, peer: &PublicKey) -> Diagnostic {
         let message = format!("not connected to peer {}", self.title(peer));
-        if let Some(failure) = self.relay_fault() {
+        if self.links.is_outdated(peer) {
+            Diagnostic::new(ErrorCode::PeerTooOld, format!("{message}: {}", ConnectionFailure::Outdated))
+        } else if let Some(failure) = self.relay_fault() {
             Diagnostic::new(failure.kind.into(), format!("{message}: {failure}"))
         } else if self.links.can_dial(peer) {
             Diagnostic::new(ErrorCode::NotConnected, message)

@@ -17,7 +17,7 @@ use tracing::{debug, warn};
 
 use super::context::Context;
 use super::instances::InstanceId;
-use super::services::{CallError, PeerRequestError, Raw, Route, Service};
+use super::services::{CallError, Raw, Route, Service};
 use crate::runtime::supervisor::BoxedTask;
 use crate::runtime::supervisor::backoff;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -82,13 +82,13 @@ async fn monitor(cx: Arc<Context>, peer: PublicKey, connection: Connection) {
     }
 }
 
-/// Retries until the peer responds. `None` if it has no instance id, or the connection has ended.
+/// Retries until the peer responds. `None` if the response is malformed, or the connection has ended.
 async fn request(peer: PublicKey, connection: &Connection) -> Option<InstanceId> {
     let mut retries = backoff();
     loop {
         match Instance::call_on(connection, &()).await {
             Ok(id) => return Some(id),
-            Err(CallError::Malformed(_) | CallError::NoResponse(PeerRequestError::Unsupported)) => return None,
+            Err(CallError::Malformed(_)) => return None,
             Err(_) if connection.close_reason().is_some() => return None,
             Err(error) => debug!(%peer, %error, "failed to request a peer's instance id; retrying"),
         }

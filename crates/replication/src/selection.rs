@@ -43,14 +43,12 @@ impl Selection {
         !matches!(offer, Offer::Messages { stream, .. } if !self.has_stream(stream)) && offer.meets(&self.interest)
     }
 
-    /// Opens the QUIC stream for a `Watch` or `Seek`. An older release lists other streams' logs too.
+    /// Opens the QUIC stream for a `Watch` or `Seek`.
     pub async fn open(&self, connection: &Connection) -> Result<(FrameWriter, FrameReader), StreamError> {
-        let name = match &self.stream {
-            Some(name) if connection.supports(source_stream::CAPABILITY).await => name,
-            _ => return stream::open(connection).await,
-        };
         let (mut writer, reader) = stream::open(connection).await?;
-        writer.send_extension(source_stream::REQUEST, name.as_bytes()).await?;
+        if let Some(name) = &self.stream {
+            writer.send_extension(source_stream::REQUEST, name.as_bytes()).await?;
+        }
         Ok((writer, reader))
     }
 }

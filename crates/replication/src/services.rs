@@ -44,8 +44,6 @@ type Call<'a, T> = BoxFuture<'a, Result<T, CallError>>;
 pub trait Service: 'static {
     /// One of the names in [`rhio_net::protocol::service`].
     const NAME: &'static str;
-    /// What the peer must have announced.
-    const CAPABILITY: &'static str = Self::NAME;
     /// Limits a whole call. The default [`rhio_net::rpc::IdleTimeout`] always applies.
     const TIMEOUT: Option<Duration> = None;
 
@@ -75,7 +73,7 @@ pub trait Service: 'static {
     fn call_on<'a>(connection: &'a Connection, request: &'a Self::Request) -> Call<'a, Self::Response> {
         Box::pin(async move {
             let body = <Self::Codec as Codec<Self::Request>>::encode(request).map_err(failed)?;
-            let sending = send_on(connection, Self::CAPABILITY, Self::NAME, &body);
+            let sending = send_on(connection, Self::NAME, &body);
             let response = match Self::TIMEOUT {
                 Some(limit) => timeout(limit, sending).await.map_err(|_| failed(PeerTimeout))??,
                 None => sending.await?,

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::client::parse;
 use super::collection::{Body, Collection};
 use super::error::{Error, location};
-use super::query::Query;
 
 /// The longest line that a node accepts, without its line break.
 pub(crate) const MAX_LINE_LEN: usize = 405_504;
@@ -78,8 +77,7 @@ impl<T: Serialize> Collection<T> {
     /// The batch is not atomic, and a refused item does not stop the others: check [`BatchReport::errors`].
     ///
     /// # Errors
-    /// When a request fails after its retries. The source is [`Error::NotFound`] if the collection does not exist, or the
-    /// node's release has no batch writes.
+    /// When a request fails after its retries. The source is [`Error::NotFound`] if the collection does not exist.
     pub async fn put_all<I: AsRef<str>, P: Borrow<T>>(
         &self,
         items: impl IntoIterator<Item = (I, P)>,
@@ -189,14 +187,7 @@ impl Batch {
             return Ok(Outcome::default());
         }
         let body = Bytes::from(std::mem::take(&mut self.body));
-        let mut outcome = match self.post(body.clone()).await {
-            // Releases before 0.5 refuse the parameter before they read a line.
-            Err(Error::Invalid { status: 400, .. }) if self.keep_newest => {
-                self.keep_newest = false;
-                self.post(body).await?
-            }
-            outcome => outcome?,
-        };
+        let mut outcome = self.post(body).await?;
         let Outcome { report, collapsed } = &mut outcome;
         for number in report.errors.iter_mut().map(|error| &mut error.number).chain(collapsed) {
             if !(1..=self.lines).contains(&*number) {
@@ -217,16 +208,6 @@ impl Batch {
         let query = if self.keep_newest { "?keep_newest=true" } else { "" };
         let head = Request::post(format!("{path}/batch{query}"));
         let head = head.header(CONTENT_TYPE, "application/x-ndjson").header(CONTENT_LENGTH, body.len());
-        match client.send_with(head.body(body).map_err(Error::argument)?, was_reached).await {
-            // An unknown route and an unknown collection have the same status.
-            Err(Error::NotFound(_)) if !was_reached && self.is_readable().await => {
-                Err(Error::NotFound("the node's release has no batch writes; upgrade it".to_owned()))
-            }
-            response => parse(&response?),
-        }
-    }
-
-    async fn is_readable(&self) -> bool {
-        self.collection.ids(Query::new().limit(1)).next().await.is_ok()
+        parse(&client.send_with(head.body(body).map_err(Error::argument)?, was_reached).await?)
     }
 }

@@ -123,11 +123,10 @@ impl<T> Collection<T> {
         self.listing("entities", Read::Entities { lossless: true }, query, listed)
     }
 
-    /// The resolved view of each entity. With `check_import`, which releases before 0.5 refuse, also whether it can be imported.
+    /// The resolved view of each entity, and whether it can be imported.
     #[cfg(feature = "commands")]
-    pub(crate) fn export(&self, query: Query, check_import: bool) -> Listing<Exported> {
-        let read = if check_import { Read::Export } else { Read::Entities { lossless: false } };
-        self.listing("entities", read, query, |entity| serde_json::from_value(entity).map_err(Error::protocol))
+    pub(crate) fn export(&self, query: Query) -> Listing<Exported> {
+        self.listing("entities", Read::Export, query, |entity| serde_json::from_value(entity).map_err(Error::protocol))
     }
 
     /// The id of each entity.

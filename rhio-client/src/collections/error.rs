@@ -9,7 +9,7 @@ pub enum Error {
     /// The entity or the collection does not exist (404).
     #[error("{0}")]
     NotFound(String),
-    /// The entity exists already, the node is not set up for the request, or a member's release lacks the feature (409).
+    /// The entity exists already, or the node is not set up for the request (409).
     #[error("{0}")]
     Conflict(String),
     /// The entity does not have the version that the write requires (412).

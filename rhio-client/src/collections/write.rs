@@ -87,7 +87,6 @@ pub struct Patch {
     #[serde(skip_serializing_if = "Properties::is_empty")]
     pub add: Properties,
     /// An array of elements to remove for each `union` property.
-    // Older nodes refuse fields that they do not know, so unused ones are not sent.
     #[serde(rename = "remove", skip_serializing_if = "Properties::is_empty")]
     pub remove_elements: Properties,
     /// Whether objects in `properties` are merged into the current values by RFC 7396, instead of replacing them.

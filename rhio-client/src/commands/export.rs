@@ -39,20 +39,14 @@ impl Export {
         let before = Health::of(client, &self.collection).await?;
         let query = Query { prefix: self.prefix.clone(), ..Query::new() };
         let collection = client.collection::<Properties>(&self.collection);
-        let mut listing = collection.export(query.clone(), true);
-        let mut next = listing.next().await;
-        if matches!(next, Err(Error::Invalid { status: 400, .. })) {
-            listing = collection.export(query, false);
-            next = Ok(listing.next().await?);
-            console.note("warning", "the node's release cannot check that each entity can be imported; upgrade it");
-        }
+        let mut listing = collection.export(query);
         let is_terminal = io::stdout().is_terminal();
         let mut buffer = String::new();
         let mut done = 0;
         let mut count = 0_u64;
         let mut refused = 0_u64;
         let outcome = loop {
-            let exported = match next {
+            let exported = match listing.next().await {
                 Ok(Some(exported)) => exported,
                 end => break end,
             };
@@ -74,7 +68,6 @@ impl Export {
                     console.progress(Progress { done, size: 0 });
                 }
             }
-            next = listing.next().await;
         };
         console.write(buffer.as_bytes());
         match outcome {

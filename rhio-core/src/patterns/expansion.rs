@@ -109,10 +109,10 @@ impl Expansion {
         let patterns =
             |mirror: bool| streams.iter().filter(move |it| it.mirror == mirror).map(|it| &it.selector.pattern);
         let mirrored = self.published_mirrors.values().filter(|it| it.readers.admit(peer));
-        listing.mirrors = Some(Mirrors {
+        listing.mirrors = Mirrors {
             streams: mirrored.map(|it| it.stream.clone()).collect(),
             patterns: patterns(true).cloned().collect(),
-        });
+        };
         let buckets: Vec<_> =
             publish.bucket_patterns.iter().filter(|it| admits(&it.allow)).map(|it| it.bucket.clone()).collect();
         self.add_inventory(&mut listing, |kind, name| match kind {
@@ -120,7 +120,7 @@ impl Expansion {
             SourceKind::Bucket => buckets.iter().any(|pattern| matches(pattern, name)),
         });
         let streams = patterns(false).cloned().collect();
-        Listing { patterns: Some(ReadablePatterns { streams, buckets }), ..listing }
+        Listing { patterns: ReadablePatterns { streams, buckets }, ..listing }
     }
 
     fn add_inventory(&self, listing: &mut Listing, is_readable: impl Fn(SourceKind, &str) -> bool) {
@@ -144,6 +144,6 @@ impl Expansion {
                 listing.has_all_buckets &= *kind != SourceKind::Bucket;
             }
         }
-        listing.inventory = Some(inventory);
+        listing.inventory = inventory;
     }
 }

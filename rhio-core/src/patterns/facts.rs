@@ -177,7 +177,7 @@ impl<'a> Context<'a> {
     }
 
     pub fn inventory(&self, author: PublicKey) -> Option<&'a Inventory> {
-        self.facts.listings.get(&author)?.inventory.as_ref()
+        self.facts.listings.get(&author).map(|listing| &listing.inventory)
     }
 
     /// The selected sources of these peers, from their listings and the records. Those with a record come first, so

@@ -37,8 +37,8 @@ impl Report {
             (_, GapCause::Gone) => false,
             (Purpose::Verify, GapCause::Refused(_)) => true,
             (Purpose::Verify, _) => self.is_standby() || !gap.is_own_original,
-            // A refusal has a condition of its own, and a rolling upgrade is no fault.
-            (Purpose::Health, GapCause::Refused(_) | GapCause::OlderRelease) => false,
+            // A refusal has a condition of its own.
+            (Purpose::Health, GapCause::Refused(_)) => false,
             // The settings of a pattern that is not current may be about to change.
             (Purpose::Health, _) => self.is_standby() && !gap.is_own_original && self.missing.is_empty(),
         })
@@ -54,11 +54,6 @@ pub fn find(cx: &Context, expansion: &mut Expansion) {
             let Err(cause) = judge(cx, entries, &expansion.mirrors, report, found, author) else { continue };
             let is_own_original = origin(cx, report, author, &found.source) == Some(cx.me);
             gaps.push(Gap { source: found.source.clone(), node: found.node.clone(), cause, is_own_original });
-        }
-        let is_older = |key: &PublicKey| cx.facts.listings.get(key).is_some_and(|it| it.inventory.is_none());
-        if report.is_standby() && report.listings.iter().any(|(author, _)| is_older(author)) {
-            let source = report.selects.clone();
-            gaps.push(Gap { source, node: report.node.clone(), cause: GapCause::OlderRelease, is_own_original: false });
         }
         report.gaps = gaps;
     }
@@ -98,7 +93,7 @@ fn compare_settings(cx: &Context, entry: &SubscribeSubject, author: PublicKey) -
     let source = cx.facts.listings.get(&author).and_then(|all| all.streams.iter().find(|it| it.name == *name));
     let settings = cx.inventory(author).and_then(|inventory| inventory.settings.get(name));
     let local = cx.facts.stream(name).filter(|local| local.kind != StreamKind::Offline);
-    // The pattern reports a missing listing or inventory, and the subscription a missing copy.
+    // The pattern reports a missing listing, and the subscription a missing copy.
     let (Some(source), Some(settings), Some(local)) = (source, settings, local) else { return Ok(()) };
     let mut own = local.settings.clone();
     // An entry with an exact name can declare the differences of a stream that the operator has created.

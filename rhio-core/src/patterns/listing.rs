@@ -28,14 +28,10 @@ pub struct Listing {
     /// `false` while the author cannot list its streams, so that a missing one may still exist.
     pub has_all_streams: bool,
     pub has_all_buckets: bool,
-    #[serde(default)]
     pub omitted: Vec<Omission>,
-    /// `None` from an older release.
-    pub patterns: Option<ReadablePatterns>,
-    /// `None` from rhio 0.5, whose `omitted` is incomplete.
-    pub inventory: Option<Inventory>,
-    /// `None` from a release without mirrors.
-    pub mirrors: Option<Mirrors>,
+    pub patterns: ReadablePatterns,
+    pub inventory: Inventory,
+    pub mirrors: Mirrors,
 }
 
 /// What the peer may mirror.
@@ -149,8 +145,8 @@ impl Listing {
             && self.streams.iter().all(is_stream)
             && self.subjects.iter().all(|entry| is_jetstream_name(&entry.stream))
             && self.buckets.iter().all(|bucket| is_bucket_name(&bucket.name) && bucket.subjects.is_empty())
-            && self.inventory.as_ref().is_none_or(Inventory::is_valid)
-            && self.mirrors.as_ref().is_none_or(Mirrors::is_valid)
+            && self.inventory.is_valid()
+            && self.mirrors.is_valid()
     }
 
     pub fn sources(&self, kind: SourceKind) -> &[Source] {
@@ -160,17 +156,17 @@ impl Listing {
         }
     }
 
-    pub fn readable_patterns(&self, kind: SourceKind) -> Option<&[String]> {
-        self.patterns.as_ref().map(|patterns| match kind {
-            SourceKind::Stream => patterns.streams.as_slice(),
-            SourceKind::Bucket => patterns.buckets.as_slice(),
-        })
+    pub fn readable_patterns(&self, kind: SourceKind) -> &[String] {
+        match kind {
+            SourceKind::Stream => &self.patterns.streams,
+            SourceKind::Bucket => &self.patterns.buckets,
+        }
     }
 
     /// Whether the peer may read nothing that matches a pattern, not even a source that is created later.
     pub fn denies(&self, kind: SourceKind, pattern: &str) -> bool {
         let names = self.sources(kind).iter().map(|source| &source.name);
-        self.readable_patterns(kind).is_some_and(|all| !all.iter().chain(names).any(|it| overlap(it, pattern)))
+        !self.readable_patterns(kind).iter().chain(names).any(|it| overlap(it, pattern))
     }
 
     pub fn has_all(&self, kind: SourceKind) -> bool {

@@ -93,8 +93,7 @@ impl Planner<'_> {
         let Some(streams) = &cx.facts.streams else { return };
         let listing = cx.facts.listings.get(&author.key);
         let is_complete = listing.is_some_and(|listing| listing.has_all_streams);
-        let listed: BTreeSet<&String> =
-            listing.iter().flat_map(|it| it.mirrors.iter().flat_map(|it| &it.streams)).collect();
+        let listed: BTreeSet<&String> = listing.iter().flat_map(|it| &it.mirrors.streams).collect();
         let local = streams.iter().filter(|(_, stream)| stream.mirror_of == Some(author.key)).map(|(name, _)| name);
         let local: BTreeSet<&String> = local.filter(|name| !cx.facts.is_internal(name)).collect();
         // Existing mirrors come first, so that a new stream cannot displace them.
@@ -165,9 +164,6 @@ impl Planner<'_> {
         let Self { cx, entry, .. } = *self;
         let selector = &entry.selector;
         let Some(listing) = cx.facts.listings.get(&author.key) else { return };
-        let Some(mirrors) = &listing.mirrors else {
-            return self.report.add(Some(author), &selector.pattern, Outcome::Refused(Reason::NoMirrors));
-        };
         let mut seen = known.clone();
         let published = listing.streams.iter().map(|it| &it.name).chain(listing.subjects.iter().map(|it| &it.stream));
         for name in published.filter(|name| selector.selects(name) && seen.insert(name)) {
@@ -188,7 +184,7 @@ impl Planner<'_> {
         let mut reported = self.report.matches.iter().filter(|found| found.author == Some(author.key));
         let is_reported = reported.clone().next().is_some();
         let lacks_flag = reported.any(|found| found.outcome == Outcome::Refused(Reason::NotMirrored));
-        if mirrors.denies(&selector.pattern) && !lacks_flag && !(is_reported && selector.is_exact()) {
+        if listing.mirrors.denies(&selector.pattern) && !lacks_flag && !(is_reported && selector.is_exact()) {
             self.report.missing.insert(Input::Access(author.title()));
         } else if selector.is_exact() && !is_reported {
             self.report.add(Some(author), &selector.pattern, Outcome::Refused(Reason::NotPublished));

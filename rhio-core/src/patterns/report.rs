@@ -69,8 +69,6 @@ pub enum Reason {
         "the author publishes it only with 'mirror'; set 'mirror: true' here too, or add an entry without it there"
     )]
     OnlyMirrored,
-    #[error("the author's release has no mirrors; upgrade it")]
-    NoMirrors,
     #[error("NATS fills it from streams that are replicated; create it here when applications need it")]
     Rebuildable,
     #[error("its original at this site is sealed or a counter, and cannot take what is written to the copy")]
@@ -192,8 +190,6 @@ pub enum GapCause {
          copy, and add the stream to 'exclude'"
     )]
     Republished(String),
-    #[error("the author's release cannot list all of its streams and their settings; upgrade it")]
-    OlderRelease,
 }
 
 impl Report {

@@ -128,7 +128,7 @@ impl Planner<'_> {
     fn report_unlisted(&self, entry: &SubscribeStreams, author: Author, report: &mut Report) {
         let Some(listing) = self.cx.facts.listings.get(&author.key).filter(|it| it.has_all_streams) else { return };
         let whole: BTreeSet<&str> = listing.streams.iter().map(|source| source.name.as_str()).collect();
-        let mirrored: BTreeSet<&str> = listing.mirrors.iter().flat_map(|it| &it.streams).map(String::as_str).collect();
+        let mirrored: BTreeSet<&str> = listing.mirrors.streams.iter().map(String::as_str).collect();
         for name in mirrored.difference(&whole).filter(|name| entry.selector.selects(name)) {
             let outcome = match self.expansion.mirrors.get(*name) {
                 Some(_) => Outcome::Skipped(Reason::OtherEntry),

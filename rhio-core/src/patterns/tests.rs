@@ -152,12 +152,12 @@ fn a_peer_is_listed_only_the_streams_that_it_may_read() {
 }
 
 #[test]
-fn listings_of_other_releases_are_understood() {
+fn listings_of_later_releases_are_understood() {
     let decode = |more: &str| {
         let fields = r#""streams":[],"subjects":[],"buckets":[],"has_all_streams":true,"has_all_buckets":true"#;
-        serde_json::from_str::<Listing>(&format!("{{{fields}{more}}}")).unwrap()
+        let patterns = r#""patterns":{"streams":[],"buckets":[]},"inventory":{},"mirrors":{}"#;
+        serde_json::from_str::<Listing>(&format!("{{{fields},{patterns}{more}}}")).unwrap()
     };
-    assert!(!decode("").denies(SourceKind::Stream, "*"));
     assert_eq!(decode(r#","omitted":[{"kind":"stream","name":"S","cause":"later"}]"#).omitted[0].cause, Cause::Other);
     assert!(!decode(r#","omitted":[{"kind":"stream","name":"S\n","cause":"queue"}]"#).is_valid());
 }
@@ -372,14 +372,6 @@ fn a_lost_original_prevents_only_the_move_back() {
 }
 
 #[test]
-fn an_author_without_an_inventory_proves_no_standby() {
-    for (mut site, expected) in [(standby(2), 1), (two_way(2), 0)] {
-        site.facts.listings.insert(key(1), Listing { inventory: None, ..author().listing_for(site.me) });
-        assert_eq!([Purpose::Verify, Purpose::Health].map(|it| gaps(&mut site, it).len()), [expected, 0]);
-    }
-}
-
-#[test]
 fn a_copy_takes_the_order_of_its_sources_subjects() {
     let mut site = two_way(2);
     for subjects in ["z a", "a z", "m z a"] {
@@ -410,8 +402,6 @@ fn a_mirror_is_not_published_again() {
 fn an_author_without_mirrors_is_refused_and_no_copy_is_made() {
     let mut standby = Site::new(2).subscribing("n1", "*").with_mirrors();
     assert_eq!(standby.fetch(&author()), [Outcome::Refused(Reason::NotMirrored)]);
-    standby.facts.listings.get_mut(&key(1)).unwrap().mirrors = None;
     let expansion = standby.expand();
-    assert_eq!(expansion.reports[0].matches[0].outcome, Outcome::Refused(Reason::NoMirrors));
     assert!(expansion.mirrors.is_empty() && expansion.entries.subscribe.nats_subjects.is_empty());
 }

@@ -33,9 +33,7 @@ pub fn unsubscribed(listing: &Listing, subscribe: &Subscribe, author: PublicKey,
     rest.streams.retain(|stream| !has_stream(stream));
     rest.subjects.retain(|listed| !has_subject(&listed.subject) && !is_of_whole_stream(listed));
     let has_mirror = |name: &str| subscribe.streams.iter().any(|it| is_author(&it.author) && it.selector.selects(name));
-    if let Some(mirrors) = &mut rest.mirrors {
-        mirrors.streams.retain(|name| !has_mirror(name));
-    }
+    rest.mirrors.streams.retain(|name| !has_mirror(name));
     rest.buckets.retain(|bucket| !has_bucket(bucket));
     rest
 }

@@ -3,20 +3,13 @@
 //! A receipt lists the catalog entries of the current objects, so each overwrite or delete can add a gap. Compacting the
 //! catalog removes those gaps. It does not help a subscriber that stores a scattered part of the bucket.
 
-use super::format::{MAX_RECEIPT_LEN, NumberSet, Receipt};
+use super::format::{MAX_RECEIPT_LEN, NumberSet};
 use crate::objects::publisher::inventory::Inventory;
 
 /// The bytes that a bucket's receipt has for entry numbers. The rest is for the signed statement.
 pub const MAX_NUMBERS_LEN: usize = MAX_RECEIPT_LEN - 1024;
 /// The most bytes that one more entry adds to a receipt.
 const MAX_GROWTH: u64 = 8;
-/// Numbers are dropped in whole blocks, which are shorter than this.
-const TRUNCATION_MARGIN: usize = 8 * 1024;
-
-/// Whether a receipt is so long that its signer may have dropped the highest numbers.
-pub fn may_be_truncated(receipt: &Receipt) -> bool {
-    receipt.encode().len() > MAX_NUMBERS_LEN - TRUNCATION_MARGIN
-}
 
 /// Predicts the size of the receipt of a subscriber that stores every object.
 #[derive(Debug)]
@@ -58,7 +51,7 @@ mod tests {
     use crate::log::catalog::{Catalog, CatalogEntry};
     use crate::log::total::Total;
     use crate::log::writer::Writer;
-    use crate::receipts::format::{ReceiptClaim, ReceiptScope};
+    use crate::receipts::format::{Receipt, ReceiptClaim, ReceiptScope};
 
     const LOG: LogId = LogId::from_bytes([1; 32]);
 
@@ -103,7 +96,7 @@ mod tests {
             let dropped = numbers.truncate(MAX_NUMBERS_LEN);
             let receipt = Receipt::sign(&signer(), claim.clone(), numbers);
             assert_eq!(receipt.numbers().count() + dropped, gaps * 19);
-            assert_eq!((dropped > 0, may_be_truncated(&receipt)), (is_truncated, is_truncated));
+            assert_eq!(dropped > 0, is_truncated);
         }
     }
 }

@@ -175,7 +175,7 @@ impl FrameHeader {
         let is_compressed = kind == BATCH | COMPRESSED;
         let kind = if is_compressed { BATCH } else { kind };
         let found = FrameKind::ALL.iter().find(|(_, byte, _)| *byte == kind);
-        let (kind, _, max) = *found.ok_or(DecodeError::Invalid("frame kind"))?;
+        let (kind, _, max) = *found.ok_or(DecodeError::UnknownKind("frame kind"))?;
         let len = bounded(u32::from_be_bytes(len), max, "frame length")?;
         Ok(Self { kind, is_compressed, len })
     }

@@ -22,6 +22,3 @@ pub use frame::encode_batch_chunks;
 pub use frame::{Frame, FrameHeader, MAX_LOGS, VERSION, encode_batch, encode_batch_with};
 pub use pull::{Floor, Interest, MAX_FLOORS, Pull, Want};
 pub use state::LogState;
-
-/// The ALPN protocol name. An incompatible change requires a new one.
-pub const PROTOCOL: &[u8] = b"rhio/1";

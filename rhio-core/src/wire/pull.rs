@@ -93,7 +93,9 @@ impl Interest {
     }
 
     pub(super) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(match Kind::read(reader, "kind of interest")? {
+        let byte = reader.u8("kind of interest")?;
+        let kind = Kind::ALL.into_iter().find(|kind| kind.byte() == byte);
+        Ok(match kind.ok_or(DecodeError::UnknownKind("kind of interest"))? {
             Kind::Messages => Self::Messages(reader.filter()?),
             Kind::Bucket => Self::Bucket(read_bucket(reader)?),
         })
@@ -131,7 +133,7 @@ impl Pull {
             Some(Kind::Messages) => read_messages(reader)?,
             Some(Kind::Bucket) => Want::Bucket,
             None if want == RECOVERY => Want::Settle,
-            None => return Err(DecodeError::Invalid("kind of pull")),
+            None => return Err(DecodeError::UnknownKind("kind of pull")),
         };
         Ok(Self { log, next, held, want })
     }

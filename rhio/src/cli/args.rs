@@ -124,7 +124,6 @@ impl MoveArgs {
         let name = if self.all { "*" } else { self.name.as_deref().unwrap_or_default() };
         if let Some(options) = options.as_object_mut() {
             options.insert("name".to_owned(), name.into());
-            // Only when given, because 0.4 nodes refuse this option.
             options.extend(self.consumer.map(|consumer| ("consumer".to_owned(), consumer.into())));
         }
         (self.target, jobs::request(verb, options))

@@ -22,10 +22,6 @@ const WAIT_SECONDS: u64 = 1;
 /// Polls that may fail in a row.
 const MAX_RETRIES: usize = 3;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How releases without jobs refuse a new subject, a new route, and JSON in place of a name.
-const OLD_REFUSALS: [&str; 3] = ["unknown command; expected", "not found; /api/v1/openapi.json", "matches '{\""];
-/// How 0.4 refuses `consumer`, the only option that it lacks.
-const UNKNOWN_OPTION: &str = "unknown option;";
 
 /// A request with the JSON object `options`, which includes the name.
 pub fn request(verb: Verb, mut options: Value) -> Request {
@@ -120,16 +116,9 @@ async fn poll(node: &NodeClient, id: &str) -> Result<Job, String> {
 }
 
 async fn send(node: &NodeClient, request: &Request) -> Result<Job, String> {
-    match Box::pin(node.command(request)).await {
-        Ok(Outcome::Job(job)) => Ok(*job),
-        Err(reason) if reason.contains(UNKNOWN_OPTION) => {
-            Err(format!("this node is too old for `rhio {} --consumer`; upgrade its daemon", request.verb.name()))
-        }
-        Err(reason) if !OLD_REFUSALS.iter().any(|refusal| reason.contains(*refusal)) => Err(reason),
-        _ => {
-            let command = if request.verb == Verb::Resync { "resync --prune" } else { request.verb.name() };
-            Err(format!("this node is too old for `rhio {command}`; upgrade its daemon"))
-        }
+    match Box::pin(node.command(request)).await? {
+        Outcome::Job(job) => Ok(*job),
+        _ => Err(format!("the node's response to `rhio {}` is no job", request.verb.name())),
     }
 }
 

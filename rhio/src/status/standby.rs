@@ -31,14 +31,13 @@ pub fn status(mut leader: Value, own: &NodeStatus) -> Option<Value> {
         ("/health", json!(health)),
         ("/role", json!(own.role)),
         ("/ha/replica", json!(replica)),
+        ("/ha/indexes", json!(indexes)),
         ("/listens", json!(own.listens)),
         ("/commands_enabled", json!(own.commands_enabled)),
     ];
     for (pointer, value) in fields {
         *leader.pointer_mut(pointer)? = value;
     }
-    // A leader of an earlier release lacks this field.
-    leader.get_mut("ha")?.as_object_mut()?.insert("indexes".to_owned(), json!(indexes));
     Some(leader)
 }
 

@@ -93,17 +93,17 @@ pub struct Peer {
     pub direction: Option<Side>,
     /// Since when it is connected.
     pub connected_since: Option<String>,
-    /// The protocol version of the present connection: 1, or 2 when both nodes negotiate capabilities.
+    /// The protocol version of the present connection, which is 2.
     pub protocol_version: Option<u8>,
-    /// The capabilities that it advertises, sorted, including those unknown to this node. Empty on protocol version 1;
-    /// `null` while it is not connected or its list has not arrived.
+    /// The capabilities that it advertises, sorted, including those unknown to this node. `null` while it is not
+    /// connected or its list has not arrived.
     pub capabilities: Option<Vec<String>>,
     /// Whether the current connection is direct or relayed.
     pub path: Option<Way>,
     /// Round-trip time of the present connection.
     pub round_trip_seconds: Option<f64>,
     /// Its clock minus this node's, without what the round trip can explain; `null` while it is not connected or not
-    /// measured, and if it runs rhio 0.4 or earlier.
+    /// measured.
     #[serde(default)]
     pub clock_skew_seconds: Option<f64>,
     /// Whether the present connection is metered, so that it is kept alive with less traffic.

@@ -22,8 +22,6 @@ use crate::store::{Rejection, Slot, deltas_stream};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STARTUP: Duration = Duration::from_secs(5);
-/// Reads wait for the first comparison with a member, so it starts as soon as both are connected and ready.
-const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often members compare while nothing changes.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 const METERED_IDLE_INTERVAL: Duration = Duration::from_secs(1800);
@@ -144,18 +142,7 @@ pub async fn run(local: &Collection, state: &State, peers: &dyn Peers, name: &st
         }
         client.log_problem();
         let is_urgent = started.elapsed() < STARTUP || local.progress().is_holding;
-        let wake_at = Instant::now() + if is_urgent { STARTUP_POLL_INTERVAL } else { POLL_INTERVAL };
-        if local.is_compared(&peer) {
-            tokio::time::sleep_until(wake_at).await;
-            continue;
-        }
-        let is_unchanged = || match compared {
-            Some(trigger) => trigger.progress.phase == local.progress().phase,
-            None => !peers.is_connected(&peer),
-        };
-        while Instant::now() < wake_at && is_unchanged() {
-            tokio::time::sleep(FIRST_POLL_INTERVAL).await;
-        }
+        tokio::time::sleep(if is_urgent { STARTUP_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
 }
 
@@ -185,11 +172,6 @@ impl Client<'_> {
             return Err(Failure::invalid());
         };
         self.theirs = Some(theirs);
-        self.local.note_format(self.peer, theirs.format);
-        if seen.is_some() && !self.local.is_compared(&self.peer) {
-            self.seen().await?;
-            self.local.note_compared(self.peer);
-        }
         if std::mem::replace(&mut self.epochs, (progress.generation, theirs.epoch)) != self.epochs {
             (self.backlog, self.search, self.unobtainable, self.target) = Default::default();
         }
@@ -376,9 +358,10 @@ impl Client<'_> {
             // Its subscription reports this.
             Failure::Peer(PeerError::NotConnected) => (MemberState::Unreachable, None),
             Failure::NotReady => (MemberState::Connecting, None),
-            Failure::Peer(PeerError::Unsupported) => {
-                (MemberState::Unsupported, Some(format!("member '{name}' runs a release without collections")))
-            }
+            Failure::Peer(PeerError::Unsupported) => (
+                MemberState::Unsupported,
+                Some(format!("member '{name}' lacks a request that this release needs; upgrade it")),
+            ),
             Failure::Refused if lasted < REFUSAL_DELAY => (MemberState::Connecting, None),
             Failure::Refused => {
                 let problem =

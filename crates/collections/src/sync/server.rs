@@ -36,7 +36,6 @@ pub async fn serve(
     }
     let response = match query {
         Query::Compare { summary } => {
-            local.note_format(peer, summary.format);
             state.announce(peer, summary);
             compare(&local, &state, summary).await
         }

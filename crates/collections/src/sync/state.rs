@@ -30,7 +30,7 @@ pub enum MemberState {
     Unresolved,
     /// It does not list this node, or has no such collection.
     Refused,
-    /// Its release has no collections.
+    /// Its release lacks a request that this one needs.
     Unsupported,
     /// Its members, schema or resolvers differ.
     Mismatch,

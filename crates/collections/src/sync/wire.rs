@@ -22,13 +22,8 @@ pub struct Summary {
     /// Whether it lost deltas and has not caught up.
     #[serde(default)]
     pub recovering: bool,
-    /// The newest delta format that it reads.
-    #[serde(default = "first_format")]
+    /// The newest delta format that it reads. A member on 0.6 accepts no erasure until it has seen this.
     pub format: u64,
-}
-
-fn first_format() -> u64 {
-    1
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -92,9 +92,6 @@ pub(super) struct Checkpoint {
     /// The first and last sequence of the messages that call for a purge; see [`super::purge`].
     #[serde(default)]
     pub(super) unpurged: Option<(u64, u64)>,
-    /// The newest delta format that each other member has reported, so that an erasure need not wait for one that is offline.
-    #[serde(default)]
-    pub(super) formats: BTreeMap<PublicKey, u64>,
     /// The newest delta format that the fold reads; 0 if 0.3 wrote the checkpoint.
     #[serde(default)]
     format: u64,
@@ -127,7 +124,6 @@ impl Checkpoint {
             holes: holes(deltas),
             deleting: 0,
             unpurged: None,
-            formats: BTreeMap::new(),
             format: FORMAT,
             index_entries: 0,
             view: ViewMark { is_stale: true, ..ViewMark::default() },

@@ -197,11 +197,6 @@ impl Session {
         Ok(())
     }
 
-    /// Flushes if a member has reported another delta format. It may be offline when that is needed after a restart.
-    pub(super) async fn flush_formats(&mut self) -> Result<(), Fault> {
-        if self.progress.formats == self.collection.status().formats { Ok(()) } else { self.flush().await }
-    }
-
     /// Writes all that is only in memory. If storage is full, the session is blocked and retries later.
     pub(super) async fn flush(&mut self) -> Result<(), Fault> {
         self.complete_applied().await?;
@@ -219,7 +214,6 @@ impl Session {
     /// Writes the horizon, the changed states and then the checkpoint.
     async fn write_changes(&mut self) -> Result<(), Fault> {
         self.retry_view().await?;
-        self.progress.formats = self.collection.status().formats;
         if self.cache.dirty_ids().next().is_some() || !self.duplicates.is_empty() {
             self.write_horizon().await?;
             let states = self.encode_dirty();

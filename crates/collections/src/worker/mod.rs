@@ -239,7 +239,6 @@ impl Worker {
                 session.check_index().await?;
                 session.check_capacity(&deltas).await?;
                 session.report_history(&deltas).await;
-                session.flush_formats().await?;
                 session.repair_view().await?;
                 let stage = self.next_stage(session, false);
                 self.enter_stage(session, stage).await?;
@@ -278,7 +277,6 @@ impl Worker {
             if self.barriers.iter().any(is_seen) || audit_at <= Instant::now() {
                 session.writer.check_open()?;
                 session.catch_up().await?;
-                session.flush_formats().await?;
                 audit_at = Instant::now() + AUDIT_INTERVAL;
                 self.barriers.extract_if(.., |entry| is_seen(entry)).for_each(|(barrier, _)| reply(barrier, session));
             }
@@ -366,7 +364,6 @@ impl Worker {
         }
         session.complete_applied().await?;
         session.catch_up().await?;
-        session.flush_formats().await?;
         if self.barriers.iter().any(|(barrier, _)| matches!(barrier, Barrier::Flush(_))) {
             session.check_index().await?;
             session.prepare_query().await?;

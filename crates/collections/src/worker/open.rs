@@ -110,11 +110,6 @@ impl Session {
             (status.generation, status.recovery) = (status.generation + 1, recovery);
             status.caught_up.clear();
             (status.blocked, status.purge_failure) = (None, None);
-            for (member, format) in found.checkpoint.iter().flat_map(|(checkpoint, _)| &checkpoint.formats) {
-                status.formats.entry(*member).or_insert(*format);
-                status.compared.insert(*member);
-            }
-            status.formats.retain(|member, _| definition.members.contains(member));
         });
 
         let resumed = carryover.damage.as_deref().map_or_else(|| found.resume(&definition), Err);

@@ -48,9 +48,8 @@ struct Request {
 #[derive(Serialize, Deserialize)]
 struct Response {
     count: u64,
-    /// Of the counted sequences. rhio 0.5 does not send it.
-    #[serde(default)]
-    checksum: Option<Checksum>,
+    /// Of the counted sequences.
+    checksum: Checksum,
     /// The last sequence that `count` includes. The requester continues after it.
     through: u64,
 }
@@ -75,7 +74,7 @@ pub async fn count(
         let response = reply.context("the source is still counting")??;
         ensure!(response.through > request.after, "the source's count made no progress");
         backlog.count = backlog.count.saturating_add(response.count);
-        backlog.checksum = backlog.checksum.zip(response.checksum).map(|(earlier, page)| earlier.union(page));
+        backlog.checksum = backlog.checksum.map(|earlier| earlier.union(response.checksum));
         request.after = response.through;
     }
     Ok(backlog)
@@ -118,8 +117,8 @@ async fn respond(cx: &Context, peer: &PublicKey, request: &Request) -> Result<Re
             checksum.insert(message.seq);
         }
         if started.elapsed() >= WORK_BUDGET {
-            return Ok(Response { count, checksum: Some(checksum), through: message.seq });
+            return Ok(Response { count, checksum, through: message.seq });
         }
     }
-    Ok(Response { count, checksum: Some(checksum), through: request.through })
+    Ok(Response { count, checksum, through: request.through })
 }

@@ -75,7 +75,7 @@ impl<'a> Destination<'a> {
         let consumer = self.consumers.get(name)?;
         Some(ConsumerAtSite {
             role: self.ownership.role(name, consumer.is_standby),
-            term: Some(self.ownership.term(name)),
+            term: self.ownership.term(name),
             is_unused: consumer.is_unused(self.stream.extent().first),
         })
     }

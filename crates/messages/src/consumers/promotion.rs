@@ -24,7 +24,6 @@ use rhio_api::model::{ConsumerRole, Move, Verification};
 use rhio_core::messages::consumers::promotion::{PromotionMode, PromotionPlan};
 use rhio_core::messages::consumers::roles::{Role, SiteRelation};
 use rhio_replication::runtime::progress::Progress;
-use rhio_replication::status::diagnostic::ErrorCode;
 use rhio_replication::status::text::counted;
 use tokio::time::{Instant, sleep};
 use tracing::info;
@@ -410,7 +409,7 @@ impl<'a> Promotion<'a> {
             )));
         }
         let message = format!("{error}; to promote without the source, use --force");
-        if error.error_code() == ErrorCode::PeerLacksFeature || self.replied_at.elapsed() >= UNREACHABLE_TIMEOUT {
+        if self.replied_at.elapsed() >= UNREACHABLE_TIMEOUT {
             self.fatal_error = Some(CommandError::unavailable(message.clone()));
         }
         Ok(Some(message))

@@ -14,7 +14,6 @@ use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::runtime::poll_timer::{IdleBackoff, aligned};
 use rhio_replication::runtime::quotas::Quotas;
 use rhio_replication::runtime::supervisor::BoxedTask;
-use rhio_replication::status::diagnostic::ErrorCode;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -123,8 +122,7 @@ async fn poll(cx: &Context, subscription: &Subscription, follower: &Follower, pe
     let mut view = follower.view.lock();
     let since = view.failure.as_ref().map_or_else(now_millis, |(since, _)| *since);
     view.failure = error.map(|error| (since, error));
-    let lacks_feature = fetch_error.filter(|error| error.error_code() == ErrorCode::PeerLacksFeature);
-    view.problem = lacks_feature.or_else(|| cache.snapshot.as_ref().and_then(snapshot::problem));
+    view.problem = cache.snapshot.as_ref().and_then(snapshot::problem);
     let is_settled = view.rows.iter().all(|row| row.consumer.reason.is_none() && row.shortfall.unwrap_or(0) == 0);
     is_unchanged && is_replicated && is_settled && view.failure.is_none()
 }

@@ -28,7 +28,6 @@ use rhio_nats::sink::forwarded::{ForwardedReader, ForwardedRecords};
 use rhio_nats::source::{History, SourceError, SourceStream};
 use rhio_nats::state::LogSubject;
 use rhio_net::Incoming;
-use rhio_net::connection::Connection;
 use rhio_replication::server::readership::Readership;
 use rhio_replication::server::{
     self, CATCH_UP_PRIORITY, EncodedBatch, LogAccess, LogRequest, PreparedBatch, ServedLog,
@@ -40,7 +39,7 @@ use rhio_replication::status::{Absence, AbsenceRule, Count, EntryStatus};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::sent::{Request, SentStore};
+use super::sent::SentStore;
 use crate::context::Context;
 use crate::publication::lineage::Returned;
 use crate::publication::live_log::{LiveLog, LogProgress};
@@ -79,9 +78,8 @@ struct ServedMessages {
 }
 
 /// A subscriber's request for a log.
-struct MessagePull<'a> {
+struct MessagePull {
     peer: PublicKey,
-    connection: &'a Connection,
     log: LogId,
     /// The first operation that the subscriber lacks.
     next: OpSeq,
@@ -100,7 +98,7 @@ pub fn serve<'a>(
 ) -> BoxFuture<'a, Result<(), SessionError>> {
     Box::pin(async move {
         let LogRequest { log, next, .. } = *request;
-        let pull = MessagePull { peer: incoming.peer, connection: &incoming.connection, log, next, filter, floors };
+        let pull = MessagePull { peer: incoming.peer, log, next, filter, floors };
         let source = ServedMessages::open(cx, publication, pull).await?;
         server::serve(&cx.replication, incoming, request, &source).await
     })
@@ -157,12 +155,12 @@ async fn open_closed<'a>(
 
 impl ServedMessages {
     /// Opens one of the publication's logs for a pull. Fails if the publication no longer has the log.
-    async fn open(cx: &Context, publication: Arc<Publication>, pull: MessagePull<'_>) -> Result<Self, SessionError> {
-        let MessagePull { peer, connection, log, next, filter, floors } = pull;
+    async fn open(cx: &Context, publication: Arc<Publication>, pull: MessagePull) -> Result<Self, SessionError> {
+        let MessagePull { peer, log, next, filter, floors } = pull;
         let logs = publication.logs().borrow().clone();
         let is_new = next == OpSeq(0) && floors.is_empty();
         let is_shared = publication.is_shared();
-        let request = Request { peer, connection, next, wanted: RequestedPayloads::new(&filter, &floors) };
+        let wanted = RequestedPayloads::new(&filter, &floors);
         // Messages leave by design if newer ones replace them, or if another subscriber may take them from a queue.
         let removes = |source: &SourceStream| source.info().replaces || source.is_queue() && is_shared;
         let live = logs.live.clone().filter(|live| live.log == log);
@@ -178,7 +176,7 @@ impl ServedMessages {
         };
         let head = progress.borrow().tail.head;
         let sent = match &source {
-            Some(source) => Box::pin(SentStore::open(cx, &publication, descriptor, source, request)).await?,
+            Some(source) => Box::pin(SentStore::open(cx, &publication, descriptor, source, peer, wanted)).await?,
             None => None,
         };
         Ok(Self {

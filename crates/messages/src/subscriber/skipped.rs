@@ -9,10 +9,9 @@ use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
 use rhio_core::subject::Filter;
 use rhio_nats::state::{StateError, StateStore};
-use rhio_net::connection::Connection;
 use rhio_net::protocol::skipped;
 use rhio_net::stream::FrameWriter;
-use rhio_replication::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT, within};
+use rhio_replication::runtime::timeouts::{RESPONSE_TIMEOUT, within};
 
 use super::error::ApplyError;
 use crate::records::{self, StoredPosition};
@@ -36,14 +35,10 @@ pub async fn notify(
     state: &StateStore,
     log: &LogDescriptor,
     filter: &Filter,
-    author: &Connection,
     pull: &mut FrameWriter,
 ) -> Result<(), ApplyError> {
     let (_, Some(through)) = state.record::<StoredPosition>(&records::skipped(log, filter)).await? else {
         return Ok(());
     };
-    if !author.try_supports(skipped::CAPABILITY).await.ok_or(PeerTimeout)? {
-        return Ok(());
-    }
     within(RESPONSE_TIMEOUT, pull.send_extension(skipped::NOTICE, &skipped::encode(through.into()))).await
 }

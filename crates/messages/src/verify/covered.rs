@@ -8,23 +8,22 @@ use rhio_core::messages::verify::content::Fingerprinter;
 use rhio_core::messages::verify::matches::MatchedSequences;
 use rhio_nats::read::Content;
 use rhio_nats::source::SourceStream;
-use rhio_net::protocol::service::DIGESTS;
 
 use super::source::{self, Source};
 use crate::provenance::source_position;
 use crate::{Context, Subscription};
 
 /// Whether the destination lacks a covered message that the source holds. `is_covered` takes a source stream's id (its
-/// incarnation) and a sequence. Returns `false` if the publishing node cannot list its messages: it is offline or too
-/// old, or its stream is a work-queue or interest stream, which removes the messages that were replicated.
+/// incarnation) and a sequence. Returns `false` if the publishing node cannot list its messages: it is offline, or its
+/// stream is a work-queue or interest stream, which removes the messages that were replicated.
 pub async fn lacks_covered(
     cx: &Context,
     subscription: &Subscription,
     destination: &SourceStream,
     is_covered: &(dyn Fn(&str, u64) -> bool + Sync),
 ) -> Result<bool> {
-    let Some(author) = cx.replication.links.get(&subscription.author) else { return Ok(false) };
-    if !author.supports(DIGESTS).await || source::streams(cx, subscription).await?.iter().any(|it| it.is_queue()) {
+    let is_offline = cx.replication.links.get(&subscription.author).is_none();
+    if is_offline || source::streams(cx, subscription).await?.iter().any(|it| it.is_queue()) {
         return Ok(false);
     }
     for source in source::discover(cx, subscription).await? {

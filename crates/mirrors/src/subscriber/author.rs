@@ -9,7 +9,8 @@ use rhio_core::mirrors::span::{SessionId, Span};
 use rhio_core::ranges::Ranges;
 use rhio_core::wire::CloseCode;
 use rhio_nats::mirror::contents::{Digest, Page};
-use rhio_net::protocol::mirror::{CAPABILITY, REQUEST, RESPONSE};
+use rhio_net::protocol::mirror::{REQUEST, RESPONSE};
+use rhio_net::protocol::service::MIRROR_CONTENTS;
 use rhio_net::{Connection, FrameReader, FrameWriter, StreamError, stream};
 use rhio_replication::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout, RESPONSE_TIMEOUT};
 use rhio_replication::services::{self, CallError, PeerRequestError, Service};
@@ -52,11 +53,8 @@ pub async fn open(cx: &Context, mirror: &Mirror) -> Result<(Report, Updates, Req
     let author = mirror.author;
     let connecting = timeout(CONNECT_TIMEOUT, cx.replication.links.connect(&author));
     let connection = connecting.await.map_err(|_| Error::Failed(cx.replication.unreachable(&author)))?;
-    match connection.try_supports(CAPABILITY).await {
-        Some(true) => {}
-        Some(false) => return Err(request_error(cx, mirror, &PeerRequestError::Unsupported)),
-        None => return Err(request_error(cx, mirror, &PeerRequestError::NotConnected)),
-    }
+    // A peer that refuses this node closes the connection instead.
+    connection.negotiated().await.ok_or_else(|| Error::Failed(cx.replication.not_connected(&author)))?;
     let opening = timeout(RESPONSE_TIMEOUT, stream::open(&connection));
     let (writer, reader) = opening.await.map_err(|_| StreamError::Timeout)??;
     let nonce = nonce();
@@ -188,7 +186,7 @@ async fn ask(cx: &Context, mirror: &Mirror, query: Query) -> Result<Answer, Erro
 }
 
 fn request_error(cx: &Context, mirror: &Mirror, error: &PeerRequestError) -> Error {
-    Error::Failed(services::diagnose(&cx.replication, &mirror.author, CAPABILITY, error))
+    Error::Failed(services::diagnose(&cx.replication, &mirror.author, MIRROR_CONTENTS, error))
 }
 
 fn source_failure(reason: &str) -> Error {

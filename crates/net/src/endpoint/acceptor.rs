@@ -36,7 +36,6 @@ impl Default for HandshakeLimits {
 #[derive(Debug)]
 pub(crate) struct Acceptor {
     pub(crate) endpoint: iroh::Endpoint,
-    /// The protocol versions that are offered.
     pub(crate) alpns: Alpns,
     /// The port of a temporary endpoint, as used for dialling after a failover; `None` for the configured endpoint.
     pub(crate) ephemeral_port: Option<u16>,
@@ -89,12 +88,13 @@ impl Acceptor {
             };
             match accepting.await {
                 Ok(quic) => {
-                    let version = alpns.version_of(quic.alpn());
+                    let is_outdated = alpns.is_outdated(quic.alpn());
                     let quic = Quic::Iroh(quic);
                     registry.add(&quic, ephemeral_port);
-                    let connection = Connection::new(quic, send_state, version, ephemeral_port.is_some());
+                    let connection = Connection::new(quic, send_state, ephemeral_port.is_some());
+                    let connection = connection.with_metered(is_metered).with_outdated_alpn(is_outdated);
                     // If the receiver is gone, dropping the connection closes it.
-                    drop(connections.send(connection.with_metered(is_metered)).await);
+                    drop(connections.send(connection).await);
                 }
                 Err(error) => tracing::debug!(%error, "inbound QUIC handshake failed"),
             }

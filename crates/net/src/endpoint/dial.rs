@@ -99,13 +99,11 @@ impl Network {
         if is_metered {
             // A sparse dial is for the paths that probes from ephemeral ports cannot test.
             let addresses = if urgency == DialUrgency::Sparse { &[] } else { direct.as_slice() };
-            match self.dial_plain(id, addresses).await {
-                Ok(connection) => return Ok(connection),
-                // An older node gets an ordinary connection.
-                Err(NetworkError::ProtocolMismatch) => {}
+            return match self.dial_plain(id, addresses).await {
+                Ok(connection) => Ok(connection),
                 // A firewall may admit only the configured port, or only a relay may lead to the peer.
-                Err(_) => return self.handshake(&self.inner, None, target, true).await,
-            }
+                Err(_) => self.handshake(&self.inner, None, target, true).await,
+            };
         }
         tokio::select! {
             biased;
@@ -127,11 +125,12 @@ impl Network {
         let options = ConnectOptions::new().with_transport_config(transport).with_additional_alpns(alpns);
         let connecting = from.connect_with_opts(target, &preferred, options).await;
         let quic = connecting.map_err(|e| NetworkError::Dial(e.to_string()))?.await?;
-        let version = self.alpns.version_of(quic.alpn());
+        let is_outdated = self.alpns.is_outdated(quic.alpn());
         let is_metered = self.alpns.is_metered(quic.alpn());
         let quic = Quic::Iroh(quic);
         self.shared.registry.add(&quic, ephemeral_port);
-        Ok(Connection::new(quic, send_state, version, ephemeral_port.is_some()).with_metered(is_metered))
+        let connection = Connection::new(quic, send_state, ephemeral_port.is_some());
+        Ok(connection.with_metered(is_metered).with_outdated_alpn(is_outdated))
     }
 
     /// Connects over a route that responds to a probe. Pending forever when there is none.

@@ -2,7 +2,7 @@
 //!
 //! iroh pings every 5 s, and repeats NAT traversal every minute on a path with an RTT above 10 ms. Together they cost
 //! about 50 bytes per second, and neither can be turned off. A plain connection negotiates neither multipath nor NAT
-//! traversal. It offers only the metered ALPN identifier, so a node that does not know that one rejects the handshake.
+//! traversal. It offers only the metered ALPN identifier.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -19,7 +19,6 @@ use super::error::NetworkError;
 use super::port_search::MAX_ADDRESSES;
 use super::{Network, raw_keys};
 use crate::connection::Connection;
-use crate::protocol::Version;
 use crate::quic::Quic;
 use crate::udp;
 
@@ -71,7 +70,7 @@ impl Network {
     }
 
     async fn handshake_plain(&self, id: iroh::PublicKey, address: SocketAddr) -> Result<Connection, NetworkError> {
-        let alpn = self.alpns.metered().ok_or(NetworkError::ProtocolMismatch)?;
+        let alpn = self.alpns.metered();
         let tls = raw_keys::client_config(self.inner.secret_key(), id, alpn.to_vec()).map_err(NetworkError::library)?;
         let mut config = ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).map_err(NetworkError::library)?));
         let (transport, send_state) = self.windows.plain_config();
@@ -86,7 +85,7 @@ impl Network {
         tokio::spawn(follow_route(endpoint, connection.weak_handle(), self.shared.bind_address));
         let quic = Quic::Plain(connection, id);
         self.shared.registry.add(&quic, None);
-        Ok(Connection::new(quic, send_state, Version::V2, true).with_metered(true))
+        Ok(Connection::new(quic, send_state, true).with_metered(true))
     }
 }
 

@@ -49,17 +49,10 @@ async fn a_metered_dial_authenticates_both_nodes() {
     let dialled = dial_metered(&a, 2, &b).await.expect("a connection");
     let accepted = soon(incoming.recv()).await.expect("a connection");
     assert!(dialled.is_metered() && accepted.is_metered());
-    assert_eq!((accepted.version(), accepted.quic.remote_id()), (Version::V2, a.inner.id()));
+    assert_eq!(accepted.quic.remote_id(), a.inner.id());
     a.close(SOON).await;
     let shutdown = crate::connection::CloseReason::ByPeer(rhio_core::wire::CloseCode::Shutdown);
     assert_eq!(soon(accepted.closed()).await, shutdown);
-}
-
-#[tokio::test]
-async fn a_metered_dial_falls_back_for_an_older_node() {
-    let (a, _) = node(1).await;
-    let (b, _incoming) = Network::bind_with_max_version(&key(2), NETWORK, 0, Version::V1).await.expect("a free port");
-    assert!(!dial_metered(&a, 2, &b).await.expect("a connection").is_metered());
 }
 
 fn has_own_controller(connection: &Connection) -> bool {
@@ -223,7 +216,7 @@ async fn handshake_flood_does_not_disturb_established_connections() {
     let flood = initial_packets(24).await;
     for (handshakes, is_accepted) in [(4, false), (5, true)] {
         let limits = HandshakeLimits { handshakes, retry_threshold: 4 };
-        let alpns = Alpns::new(NETWORK, Version::LATEST);
+        let alpns = Alpns::new(NETWORK);
         let (b, mut incoming) =
             Network::bind_with(&key(2), alpns, 0, &Transport::loopback(), limits).await.expect("a free port");
         let (a, _) = node(1).await;

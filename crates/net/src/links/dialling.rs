@@ -196,6 +196,9 @@ impl Links {
                 delay = WARN_AFTER;
                 continue;
             }
+            if self.is_outdated(&peer) {
+                continue;
+            }
             let error = self.inner.stats.lock().get(&peer).last_error;
             let error = error.map_or_else(|| "not connected".to_owned(), |error| error.to_string());
             self.warn_unreachable(peer, &self.endpoints(&peer), &error, self.inner.network.relay_failures().first());

@@ -1,12 +1,13 @@
 //! A QUIC stream that a peer opened, and the reading of its first frame, which is the request. A request is either a
-//! basic [`Frame`], or an extension frame that belongs to an optional protocol feature.
+//! basic [`Frame`], or an extension frame.
 
+use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
 use rhio_core::wire::{CloseCode, Frame};
 use tracing::debug;
 
 use crate::connection::Connection;
-use crate::protocol::{Version, extension, is_unknown_request};
+use crate::protocol::extension;
 use crate::stream::{FrameReader, FrameWriter, StreamError, reject_unsupported};
 
 pub struct Incoming {
@@ -20,19 +21,14 @@ pub struct Incoming {
 impl Incoming {
     /// The frame kind of the request, if it is an extension frame. The frame stays unread.
     pub async fn extension_kind(&mut self) -> Result<Option<u8>, StreamError> {
-        if self.connection.version() < Version::V2 {
-            return Ok(None);
-        }
         Ok(self.reader.peek_header().await?.and_then(extension::kind))
     }
 
     /// Reads the request. `None` when there is nothing to serve: the stream is empty, or the request is unknown and the
-    /// stream has been reset with `Unsupported`. On protocol version 1 an unknown request is a violation.
+    /// stream has been reset with `Unsupported`.
     pub async fn request(&mut self) -> Result<Option<Frame>, StreamError> {
         match self.reader.next().await {
-            Err(StreamError::Invalid(error))
-                if self.connection.version() >= Version::V2 && is_unknown_request(&error) =>
-            {
+            Err(StreamError::Invalid(error @ DecodeError::UnknownKind(_))) => {
                 debug!(peer = %self.peer, %error, "reset a stream: unsupported request");
                 reject_unsupported(&mut self.writer, &mut self.reader);
                 Ok(None)

@@ -22,7 +22,6 @@ use tracing::debug;
 use super::{Incoming, Links};
 use crate::connection::{CloseReason, Connection};
 use crate::endpoint::{JoinEndpoint, NetworkError};
-use crate::protocol::Version;
 use crate::protocol::join::{MAX_FRAME_LEN, Proof, Verdict};
 use crate::protocol::sponsorship::{Invited, Pass};
 use crate::protocol::token::Token;
@@ -52,9 +51,6 @@ pub trait Inviter: Send + Sync {
 pub enum JoinError {
     #[error(transparent)]
     Dial(#[from] NetworkError),
-    /// The inviter was downgraded after it issued the token.
-    #[error("the inviter runs a version of rhio without invites")]
-    Unsupported,
     /// The inviter may have accepted.
     #[error(transparent)]
     Stream(#[from] StreamError),
@@ -95,9 +91,6 @@ impl Links {
         endpoints.retain(|at| !at.host.parse().is_ok_and(|ip| self.inner.network.is_own(SocketAddr::new(ip, at.port))));
 
         let (connection, _endpoint) = self.dial_inviter(token, &endpoints).await?;
-        if connection.version() < Version::V2 {
-            return Err(JoinError::Unsupported);
-        }
         let is_loopback = |at: &NodeEndpoint| at.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         let is_same_host = connection.remote_address().is_some_and(|remote| is_local(remote.ip()));
         if !is_same_host && !endpoints.iter().all(is_loopback) {
@@ -163,7 +156,7 @@ impl Links {
 
     /// Refuses an unknown node, unless an invite is open and it asks to join.
     pub(super) fn refuse_or_await_join(&self, peer: PublicKey, connection: Connection) {
-        if connection.version() < Version::V2 || !self.inviter().is_some_and(|inviter| inviter.has_open_invite()) {
+        if !self.inviter().is_some_and(|inviter| inviter.has_open_invite()) {
             return self.refuse_unknown(peer, &connection);
         }
         let Ok(slot) = Arc::clone(&self.inner.join_slots).try_acquire_owned() else {

@@ -77,5 +77,5 @@ impl Links {
 }
 
 fn is_live_and_metered(link: &Link) -> bool {
-    link.connection.is_metered() && link.connection.close_reason().is_none()
+    link.connection.is_metered() && link.is_usable()
 }

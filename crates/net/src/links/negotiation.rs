@@ -1,38 +1,29 @@
-//! Exchanges capabilities, the names of the optional protocol features that a node supports. Each side sends one frame
-//! on a unidirectional stream as soon as it has accepted the peer's key. Its first requests go out at the same time, so
+//! Exchanges capabilities, the names of the protocol features that a node supports. Each side sends one frame on a
+//! unidirectional stream as soon as it has accepted the peer's key. Its first requests go out at the same time, so
 //! replication waits for nothing.
 
-use iroh::endpoint::{ReadError, ReadToEndError};
-use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
 use tracing::{debug, warn};
 
 use crate::connection::Connection;
-use crate::protocol::{Capabilities, Version};
+use crate::protocol::Capabilities;
 
-/// Sends this node's capabilities and records the peer's. Ends with the connection at the latest; callers of
-/// [`Connection::supports`] have their own timeout.
+/// Sends this node's capabilities and records the peer's. Ends with the connection at the latest.
 pub(super) async fn exchange(peer: PublicKey, connection: &Connection, is_metered: bool) {
-    if connection.version() < Version::V2 {
+    if connection.is_outdated() {
         return;
     }
-    let record = async {
-        match receive(connection).await {
-            Ok(Some(capabilities)) => connection.set_capabilities(capabilities),
-            Ok(None) => {}
-            Err(error) => {
-                warn!(
-                    code = "peer_protocol_violation",
-                    peer = %peer,
-                    %error,
-                    "peer violated the protocol; closing the connection; check its rhio version"
-                );
-                connection.close(CloseCode::Protocol);
-            }
-        }
-    };
-    tokio::join!(send(peer, connection, is_metered), record);
+    let (_, received) = tokio::join!(send(peer, connection, is_metered), connection.receive_capabilities());
+    if let Err(error) = received {
+        warn!(
+            code = "peer_protocol_violation",
+            peer = %peer,
+            %error,
+            "peer violated the protocol; closing the connection; check its rhio version"
+        );
+        connection.close(CloseCode::Protocol);
+    }
 }
 
 async fn send(peer: PublicKey, connection: &Connection, is_metered: bool) {
@@ -42,16 +33,5 @@ async fn send(peer: PublicKey, connection: &Connection, is_metered: bool) {
     // Dropping the stream finishes it.
     if let Err(error) = stream.write_chunk(Capabilities::local().with_metered(is_metered).encode()).await {
         debug!(peer = %peer, %error, "failed to send capabilities");
-    }
-}
-
-/// `None` when the connection ends first. A peer that resets the stream has no capabilities.
-async fn receive(connection: &Connection) -> Result<Option<Capabilities>, DecodeError> {
-    let Ok(mut stream) = connection.accept_uni().await else { return Ok(None) };
-    match stream.read_to_end(Capabilities::MAX_FRAME_LEN).await {
-        Ok(frame) => Capabilities::decode(frame.into()).map(Some),
-        Err(ReadToEndError::TooLong) => Err(DecodeError::Invalid("length of the capabilities stream")),
-        Err(ReadToEndError::Read(ReadError::Reset(_))) => Ok(Some(Capabilities::default())),
-        Err(ReadToEndError::Read(_)) => Ok(None),
     }
 }

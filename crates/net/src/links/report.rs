@@ -11,7 +11,7 @@ use thiserror::Error;
 use super::discovered::Origin;
 use crate::congestion::keep_alive::{IDLE_TIMEOUT, METERED_IDLE_TIMEOUT};
 use crate::connection::{CloseReason, Connection};
-use crate::protocol::{Capabilities, Version};
+use crate::protocol::{Capabilities, OUTDATED_PEER};
 use crate::savings::Saved;
 
 /// Counters over a peer's connections. The table holds those of closed connections; a report adds the open ones.
@@ -56,6 +56,8 @@ pub enum ConnectionFailure {
     Closed(CloseReason),
     #[error("{0}")]
     Dial(String),
+    #[error("{OUTDATED_PEER}; upgrade the peer")]
+    Outdated,
 }
 
 impl ConnectionFailure {
@@ -103,7 +105,6 @@ pub struct ConnectionStats {
     pub loss: Option<f64>,
     /// The estimated send bandwidth, in bytes per second.
     pub rate: Option<u64>,
-    pub version: Version,
     /// The peer's capabilities; `None` until they arrive.
     pub capabilities: Option<Capabilities>,
 }
@@ -125,7 +126,6 @@ impl ConnectionStats {
             round_trip: path.map(|path| path.rtt),
             loss: connection.send_state.loss(),
             rate: connection.send_state.rate(),
-            version: connection.version(),
             capabilities: connection.capabilities().cloned(),
         }
     }

@@ -22,8 +22,6 @@ use super::extension;
 use operation::Prediction;
 use section::History;
 
-/// The feature name that a node announces after the handshake if it accepts [`KIND`].
-pub const CAPABILITY: &str = "compact-batches";
 pub const KIND: u8 = 37;
 /// The longest batch frame that is transcoded, and so the longest section (the slots or `numbers`, compressed apart).
 pub const MAX_PLAIN_LEN: usize = 1024 * 1024;

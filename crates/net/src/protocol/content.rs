@@ -1,17 +1,13 @@
-//! The frames that start a request for an object's content with a priority. They replace the older `Frame::Blob`, which
-//! always has the lowest. An iroh-blobs request follows on the same stream. A node sends a frame only to peers that
-//! list its capability.
+//! The frames that start a request for an object's content with a priority. An iroh-blobs request follows on the same
+//! stream. A node sends [`ZSTD_REQUEST`]. It also serves [`REQUEST`] and `Frame::Blob`, which has the lowest priority,
+//! because 0.6 uses the plain form until this node's capabilities have arrived.
 
 use rhio_core::codec::DecodeError;
 
 use crate::priority::Priority;
 
-/// The feature name that a node announces after the handshake if it accepts [`REQUEST`].
-pub const CAPABILITY: &str = "content-priority";
 /// The kind of the request frame.
 pub const REQUEST: u8 = 20;
-/// The capability for [`ZSTD_REQUEST`].
-pub const ZSTD_CAPABILITY: &str = "content-zstd";
 /// Like [`REQUEST`], but the response comes in chunks that the provider may compress.
 pub const ZSTD_REQUEST: u8 = 31;
 /// The kind of the frames that precede the response to a `Priority::User` request, a read that a user waits for.

@@ -10,8 +10,6 @@ use rhio_core::id::BlobHash;
 use super::content;
 use crate::priority::Priority;
 
-/// The feature name that a node announces after the handshake if it responds to [`REQUEST`].
-pub const CAPABILITY: &str = "block-hashes";
 /// The kind of the request's frame.
 pub const REQUEST: u8 = 34;
 /// The kind of the response's frame. Its payload is the proof.

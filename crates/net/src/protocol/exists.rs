@@ -6,10 +6,6 @@ use bytes::Bytes;
 use rhio_core::codec::{DecodeError, Decoder, put_string16};
 use rhio_core::object::{MAX_BUCKET_LEN, MAX_KEY_LEN, ObjectKey};
 
-/// The feature name that a node announces after the handshake if it accepts [`REQUEST`].
-pub const CAPABILITY: &str = "object-exists";
-/// The node accepts an epoch in the request.
-pub const EPOCH_CAPABILITY: &str = "object-exists-epoch";
 /// The kind of the request's frame. Its payload is the bucket and the key, each after its length u16, and optionally
 /// the oldest catalog epoch that the sender's copy may stem from, as u64.
 pub const REQUEST: u8 = 39;
@@ -24,7 +20,7 @@ pub struct Request {
     pub bucket: String,
     /// The author's key for the object.
     pub key: ObjectKey,
-    /// The oldest catalog epoch that the sender's copy may stem from. Needs [`EPOCH_CAPABILITY`]. If the bucket is a
+    /// The oldest catalog epoch that the sender's copy may stem from. If the bucket is a
     /// directory, the author reports the object as absent only if it knows which drives were mounted in that epoch.
     pub epoch: Option<u64>,
 }

@@ -1,24 +1,22 @@
-//! The framing of extensions: the requests and responses of optional protocol features. A frame is the format version
-//! u8, its kind u8, the payload's length u32, and the payload, which each feature defines.
+//! The framing of extensions: the requests and responses that are no [`rhio_core::wire::Frame`]. A frame is the format
+//! version u8, its kind u8, the payload's length u32, and the payload, which each feature defines.
 
 use bytes::Bytes;
-use rhio_core::codec::DecodeError;
+use rhio_core::codec::{DecodeError, Decoder};
 use rhio_core::wire::{HEADER_LEN, VERSION};
-
-use super::header::{Header, MAX_FIELDS_OVERHEAD, payload_of};
-use super::version::Version;
 
 /// The lowest kind that is not a [`rhio_core::wire::Frame`].
 const FIRST_KIND: u8 = 17;
 
 /// The kind of the frame that starts with this header, if it is an extension.
 pub fn kind(header: [u8; HEADER_LEN]) -> Option<u8> {
-    Header::unchecked(header, Version::V2).ok().map(|header| header.kind).filter(|kind| *kind >= FIRST_KIND)
+    let [format, kind, ..] = header;
+    (format == VERSION && kind >= FIRST_KIND).then_some(kind)
 }
 
-/// The longest frame with a payload of at most `max_len` bytes. Optional fields, which `decode` skips, may precede it.
+/// The longest frame with a payload of at most `max_len` bytes.
 pub const fn max_frame_len(max_len: usize) -> usize {
-    HEADER_LEN + MAX_FIELDS_OVERHEAD + max_len
+    HEADER_LEN + max_len
 }
 
 /// A frame with its header.
@@ -28,11 +26,20 @@ pub fn encode(kind: u8, payload: &[u8]) -> Bytes {
 
 /// The payload of exactly one frame.
 pub fn decode(kind: u8, max_len: usize, frame: Bytes) -> Result<Bytes, DecodeError> {
-    let payload = payload_of(kind, frame)?;
-    if payload.len() > max_len {
-        return Err(DecodeError::TooLarge { what: "frame payload", got: payload.len() as u64, max: max_len as u64 });
+    let [format, found, len @ ..] = *frame.first_chunk::<HEADER_LEN>().ok_or(DecodeError::Truncated("frame header"))?;
+    if format != VERSION {
+        return Err(DecodeError::Version { what: "frame", got: format, known: VERSION });
     }
-    Ok(payload)
+    if found != kind {
+        return Err(DecodeError::Invalid("frame kind"));
+    }
+    let len = u32::from_be_bytes(len) as usize;
+    if len > max_len {
+        return Err(DecodeError::TooLarge { what: "frame payload", got: len as u64, max: max_len as u64 });
+    }
+    let mut rest = Decoder::new(frame.slice(HEADER_LEN..));
+    let payload = rest.take(len, "frame payload")?;
+    rest.finish().map(|()| payload)
 }
 
 #[cfg(test)]

@@ -8,12 +8,10 @@ use rhio_core::codec::{DecodeError, Decoder};
 use rhio_core::wire::HEADER_LEN;
 
 use super::extension;
-use super::header::payload_of;
 
-/// The feature name that a node announces after the handshake if it accepts [`REQUEST`].
-pub const CAPABILITY: &str = "join";
+const MAX_PAYLOAD_LEN: usize = 32;
 /// Most bytes of either frame, with its header.
-pub const MAX_FRAME_LEN: usize = extension::max_frame_len(32);
+pub const MAX_FRAME_LEN: usize = extension::max_frame_len(MAX_PAYLOAD_LEN);
 /// The kind of the request frame.
 pub const REQUEST: u8 = 18;
 const REPLY: u8 = 19;
@@ -44,7 +42,7 @@ impl Proof {
 
     /// Reads exactly one request frame.
     pub fn decode(frame: Bytes) -> Result<Self, DecodeError> {
-        let mut payload = Decoder::new(payload_of(REQUEST, frame)?);
+        let mut payload = Decoder::new(extension::decode(REQUEST, MAX_PAYLOAD_LEN, frame)?);
         let proof = payload.array32("proof")?;
         payload.finish().map(|()| Self(proof))
     }
@@ -69,7 +67,7 @@ impl Verdict {
 
     /// Reads exactly one reply frame.
     pub fn decode(frame: Bytes) -> Result<Self, DecodeError> {
-        let mut payload = Decoder::new(payload_of(REPLY, frame)?);
+        let mut payload = Decoder::new(extension::decode(REPLY, MAX_PAYLOAD_LEN, frame)?);
         let code = payload.u8("verdict")?;
         payload.finish()?;
         let known = [Self::Accepted, Self::Invalid, Self::Conflict].into_iter().find(|known| *known as u8 == code);

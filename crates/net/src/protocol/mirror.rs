@@ -1,7 +1,5 @@
 //! The frames of a mirror's session. The mirrors crate defines their payloads.
 
-/// The node serves [`REQUEST`], and the service [`MIRROR_CONTENTS`](super::service::MIRROR_CONTENTS).
-pub const CAPABILITY: &str = "mirrors";
 /// The kind of the subscriber's frames, the first of which opens the session.
 pub const REQUEST: u8 = 52;
 /// The kind of the author's frames.

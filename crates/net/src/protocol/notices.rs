@@ -1,9 +1,6 @@
 //! The frame kinds of the QUIC stream on which an author reports to a subscriber what it will not get: data that the
 //! author has itself replicated from other nodes, and publications that have not started. The payloads are JSON.
-//! `CAPABILITY` is the feature name that a node announces after the handshake.
 
-/// The node accepts [`REQUEST`].
-pub const CAPABILITY: &str = "publication-notices";
 /// The kind of the subscriber's frames. The first is empty, and opens the stream. Later ones report which of that data
 /// the subscriber does not get from the original publisher either. The author warns only of that part.
 pub const REQUEST: u8 = 44;

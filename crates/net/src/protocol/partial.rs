@@ -2,8 +2,6 @@
 //! name. The notice has no response, and applies until the subscriber ends the QUIC stream. While it applies, a busy
 //! publisher does not redirect the bucket's other subscribers to this one.
 
-/// The feature name that a node announces after the handshake if it accepts [`NOTICE`].
-pub const CAPABILITY: &str = "partial-replica";
 /// The kind of its frame.
 pub const NOTICE: u8 = 28;
 /// The most bytes of its payload.

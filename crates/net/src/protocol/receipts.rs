@@ -1,8 +1,6 @@
 //! The frame kinds for receipts. Subscribers and replicas pass receipts towards the author on a QUIC stream of their
 //! own. In an audit, the author asks a subscriber to check its copy.
 
-/// The capability of nodes that accept the stream.
-pub const CAPABILITY: &str = "receipts";
 /// The kind of the frame with which the sender of receipts opens the stream. Its payload is the author's public key.
 pub const REQUEST: u8 = 22;
 /// The kind of a frame with one receipt. The accepting node first returns those that the sender has signed, and ends

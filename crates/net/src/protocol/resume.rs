@@ -10,8 +10,6 @@ use rhio_core::wire::packed::{self, Effort};
 
 use super::compact;
 
-/// The feature name that a node announces after the handshake if it accepts [`REQUEST`].
-pub const CAPABILITY: &str = "batch-resume";
 pub const REQUEST: u8 = 48;
 /// The bytes of its payload: the frame's kind u8, the prefix's length u32, and the prefix's BLAKE3 hash.
 pub const REQUEST_LEN: usize = 37;

@@ -1,10 +1,8 @@
 //! A request from one node to a named service of a peer, and the names of the services. Each service defines its own
-//! bodies. A node announces each service that it offers as a capability of the same name, after the handshake.
+//! bodies. A node announces a service that its peers may lack as a capability of the same name.
 
 use bytes::Bytes;
 
-/// The node responds to [`REQUEST`].
-pub const CAPABILITY: &str = "services";
 /// The kind of the request's frame. Its payload is the service's name, a zero byte and the body.
 pub const REQUEST: u8 = 29;
 /// The kind of the response's frame. Its payload is the body.
@@ -12,42 +10,42 @@ pub const RESPONSE: u8 = 30;
 /// The longest payload of either.
 pub const MAX_LEN: usize = 5 * 1024 * 1024;
 
-/// Service and capability: the configuration, state and consumers of published streams.
+/// The configuration, state and consumers of published streams.
 pub const DESCRIBE: &str = "stream-describe";
-/// Service and capability: where a source stream holds given messages.
+/// Where a source stream holds given messages.
 pub const LOCATE: &str = "stream-locate";
-/// Service and capability: how many messages in a range of a source stream match a consumer.
+/// How many messages in a range of a source stream match a consumer.
 pub const BACKLOG: &str = "consumer-backlog";
-/// Service and capability: the publisher lists a bucket now, and reports when its catalog has the changes.
+/// The publisher lists a bucket now, and reports when its catalog has the changes.
 pub const BUCKET_LISTING: &str = "bucket-listing";
-/// Service and capability: whether a bucket with `mirror` has gone back in time.
+/// Whether a bucket with `mirror` has gone back in time.
 pub const BUCKET_STAMP: &str = "bucket-stamp";
-/// Service and capability: the node's wall clock.
+/// The node's wall clock.
 pub const CLOCK: &str = "clock";
-/// Service and capability: a subscriber that cannot reach the author queries a replica whether an object that the
-/// author's rebuilt catalog lacks was deleted. The replica relays the query, or responds from its own bucket.
+/// A subscriber that cannot reach the author queries a replica whether an object that the author's rebuilt
+/// catalog lacks was deleted. The replica relays the query, or responds from its own bucket.
 pub const CONFIRM_DELETE: &str = "object-confirm-delete";
-/// Service and capability: applications have deleted copies in a bucket with `mirror`.
+/// Applications have deleted copies in a bucket with `mirror`.
 pub const COPIES_DELETED: &str = "object-copies-deleted";
-/// Service and capability: which of the asking node's deletes a bucket with `mirror` has not applied.
+/// Which of the asking node's deletes a bucket with `mirror` has not applied.
 pub const DELETE_STATUS: &str = "object-delete-status";
-/// Service and capability: fingerprints of the messages in a source stream.
+/// Fingerprints of the messages in a source stream.
 pub const DIGESTS: &str = "stream-digests";
-/// Service and capability: a random id that distinguishes processes with the same key.
+/// A random id that distinguishes processes with the same key.
 pub const INSTANCE: &str = "instance-id";
-/// Service under the capability of [mirrors](super::mirror): what a stream with `mirror` holds.
+/// What a stream with `mirror` holds.
 pub const MIRROR_CONTENTS: &str = "mirror-contents";
-/// Service and capability: the current tags of objects in a published bucket.
+/// The current tags of objects in a published bucket.
 pub const OBJECT_TAGS: &str = "object-tags";
-/// Service and capability: the publisher's signed statements of which messages it no longer holds.
+/// The publisher's signed statements of which messages it no longer holds.
 pub const OMISSIONS: &str = "log-omissions";
-/// Service and capability: the version that an object in a bucket with `mirror` has replaced.
+/// The version that an object in a bucket with `mirror` has replaced.
 pub const PREDECESSOR: &str = "object-predecessor";
-/// Service and capability: the streams, subjects and buckets that the asking node may read.
+/// The streams, subjects and buckets that the asking node may read.
 pub const PUBLICATIONS: &str = "publications";
-/// Service under the capability [`PUBLICATIONS`]: the sender's list has changed since this node fetched it.
+/// The sender's list has changed since this node fetched it.
 pub const PUBLICATIONS_CHANGED: &str = "publications-changed";
-/// Service and capability: the copies that a node stores of the asking node's objects.
+/// The copies that a node stores of the asking node's objects.
 pub const STORED_COPIES: &str = "object-stored-copies";
 
 /// The payload of a [`REQUEST`].

@@ -1,8 +1,6 @@
 //! The frame kinds for sharded buckets, where several subscribers divide a bucket's objects among them. Before one
 //! deletes objects that it no longer owns, it asks each owner for a verdict on each copy. Both payloads are JSON.
 
-/// The feature name that a node announces after the handshake if it responds to [`REQUEST`].
-pub const CAPABILITY: &str = "shard";
 /// The kind of the request's frame.
 pub const REQUEST: u8 = 26;
 /// The kind of the response's frame.

@@ -8,8 +8,6 @@ use rhio_core::codec::{DecodeError, Decoder};
 use rhio_core::id::SourceSeq;
 use rhio_core::log::record::Position;
 
-/// The feature name that a node announces after the handshake if it accepts [`NOTICE`].
-pub const CAPABILITY: &str = "skip-notice";
 /// The kind of its frame.
 pub const NOTICE: u8 = 38;
 /// The bytes of its payload.

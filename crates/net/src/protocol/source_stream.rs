@@ -5,8 +5,6 @@ use bytes::Bytes;
 use rhio_core::codec::DecodeError;
 use rhio_core::settings::streams::is_jetstream_name;
 
-/// The feature name that a node announces after the handshake if it accepts [`REQUEST`], and notices about streams.
-pub const CAPABILITY: &str = "source-stream";
 /// The kind of its frame.
 pub const REQUEST: u8 = 51;
 /// The most bytes of its payload.

@@ -37,12 +37,7 @@ pub async fn await_published(cx: &Context, subscription: &BucketSubscription, pr
                 return Err(error.context("the author's response about its listing is invalid"));
             }
             Err(CallError::NoResponse(PeerRequestError::NotConnected)) => bail!("the author is not connected"),
-            Err(CallError::NoResponse(PeerRequestError::Unsupported)) => {
-                bail!(
-                    "the author is too old to list its bucket on request, so changes may be missing; upgrade rhio there"
-                )
-            }
-            Err(CallError::NoResponse(PeerRequestError::Failed(reason))) => {
+            Err(CallError::NoResponse(reason)) => {
                 let is_recent = responded_at.elapsed() < UNAVAILABLE_TIMEOUT;
                 ensure!(is_recent, "the author does not list its bucket ({reason}); {SEE_STATUS}");
                 sleep(delays.next_delay()).await;

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::{POLL_INTERVAL, STALL_TIMEOUT, originals};
 use rhio_objects::context::Context;
 use rhio_objects::subscription::BucketSubscription;
-use rhio_objects::subscription::mirror::{CatalogCut, DeleteStatus, DeleteStatusRequest, HoldTimer, NO_DELETE_STATUS};
+use rhio_objects::subscription::mirror::{CatalogCut, DeleteStatus, DeleteStatusRequest, HoldTimer};
 
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), POLL_INTERVAL);
 /// Longer than the other site delays deletes to recognise a mass delete.
@@ -58,7 +58,6 @@ pub async fn await_applied(
                     if request.cut.is_some() { problem } else { NO_PUBLICATION }
                 );
             }
-            Err(CallError::NoResponse(PeerRequestError::Unsupported)) => bail!(NO_DELETE_STATUS),
             Err(CallError::NoResponse(PeerRequestError::NotConnected)) => bail!("the author is not connected"),
             Err(error) => ensure!(
                 responded_at.elapsed() < STALL_TIMEOUT,

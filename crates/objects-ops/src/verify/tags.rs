@@ -5,7 +5,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::writer::bucket::is_folder_marker;
 use rhio_core::readiness::buckets::BucketGaps;
-use rhio_replication::services::{CallError, PeerRequestError, Service};
+use rhio_replication::services::Service;
 use tokio::time::{Instant, sleep};
 
 use super::check::Checker;
@@ -104,9 +104,6 @@ async fn source_tags(checker: &Checker<'_>, keys: &[ObjectKey]) -> Result<Vec<Op
         TagsRequest { bucket: subscription.remote.clone(), keys: keys.iter().map(ToString::to_string).collect() };
     let response = match ObjectTags::call(&checker.cx.replication, &subscription.author, &request).await {
         Ok(response) => response,
-        Err(CallError::NoResponse(PeerRequestError::Unsupported)) => {
-            bail!("the author's release does not report tags; upgrade it")
-        }
         Err(error) => bail!("the author does not report tags ({error}); check that it has s3:GetObjectTagging"),
     };
     ensure!(response.tags.len() == keys.len(), "the author's response about tags is invalid");

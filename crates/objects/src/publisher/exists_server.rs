@@ -84,7 +84,8 @@ async fn check(
 fn allows_unlisted_delete(publication: &BucketPublication, key: &ObjectKey, epoch: Option<u64>) -> bool {
     // The folder's record is loaded before the catalog becomes visible.
     let Some(current) = publication.view().borrow().as_ref().map(|view| view.descriptor.epoch) else { return false };
-    // Older releases send no epoch. The current epoch lacks the key, so the previous one is assumed.
+    // 0.6 sends no epoch while this node's capabilities are overdue. The current epoch lacks the key, so the previous one
+    // is assumed.
     let is_allowed = publication.folder.allows_unlisted_delete(key, epoch.unwrap_or(current.saturating_sub(1)));
     // At the end of a listing, the scanner reports that deletes are held, which sets the status to waiting.
     if !is_allowed && !publication.status.is_waiting() {

@@ -4,11 +4,10 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use rhio_blobs::fetch::{Fetch, FetchError};
+use rhio_blobs::fetch::Fetch;
 use rhio_blobs::serve::{BlobLocation, LocalRead};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
@@ -23,11 +22,8 @@ use crate::context::Context;
 use crate::publication::Location;
 use crate::publisher::content_server::{self, BlobError};
 use crate::publisher::hashing;
-use crate::transfer::content_stream::{self, fetch_range, idle_timeout};
+use crate::transfer::content_stream::{self, idle_timeout};
 use crate::transfer::error::TransferError;
-
-/// How long an older peer may take for its first bytes. It cannot report that it rehashes the object.
-const LEGACY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// An object of a bucket that this node publishes or subscribes to.
 pub struct RequestedObject {
@@ -78,16 +74,8 @@ impl Source {
     ) -> Result<Delivered, Failure> {
         let connection = tokio::time::timeout(CONNECT_TIMEOUT, cx.replication.links.connect(&peer)).await;
         let connection = connection.map_err(|_| Failure::Unreachable)?;
-        let has_status = connection.supports(content::CAPABILITY).await;
         let _permit = connection.content_permit(Priority::User).await;
         let RequestedObject { hash, size, .. } = *object;
-        if !has_status {
-            let offset = range.start;
-            let mut body = fetch_range(&connection, Priority::User, hash, size, range, None).await?;
-            let first = tokio::time::timeout(LEGACY_TIMEOUT, body.next()).await.map_err(|_| TransferError::Stalled)?;
-            let first = first.unwrap_or(Err(FetchError::Ended { offset })).map_err(TransferError::from)?;
-            return Ok((Self::Peer { connection, body, _permit }, first));
-        }
         let (send, mut response) = content_stream::open(&connection, Priority::User).await?;
         let requested = rhio_blobs::fetch::request(send, hash, size, range).await.map_err(TransferError::from)?;
         loop {

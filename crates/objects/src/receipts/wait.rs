@@ -15,13 +15,11 @@ use rhio_blobs::bucket::{Bucket, Listed, Page, Unfit};
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::object::{ObjectKey, is_side_file};
 use rhio_core::objects::publisher::inventory::{CatalogPosition, Inventory, Observed};
-use rhio_core::receipts::capacity::may_be_truncated;
 use rhio_core::receipts::format::{NumberSet, Receipt};
 use rhio_core::receipts::missing::{MissingItems, Reason};
 use rhio_core::receipts::objects::{NodeReceipts, ObjectBarrier};
 use rhio_replication::receipts::audit::Audits;
 use rhio_replication::receipts::chain::{ChainCheck, LogState};
-use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -83,7 +81,6 @@ pub struct BucketWait {
     /// entry up to there. The earlier part of the catalog then need not be read.
     seeded: Option<CatalogPosition>,
     has_requested_listing: bool,
-    has_reported_truncation: bool,
     /// Checks that each receipt refers to this catalog.
     chain: ChainCheck,
     listed_at: Instant,
@@ -156,7 +153,6 @@ impl BucketWait {
                 cursor,
                 seeded,
                 has_requested_listing: false,
-                has_reported_truncation: false,
                 chain: Default::default(),
                 listed_at: now,
                 probed_at: now,
@@ -308,24 +304,8 @@ impl BucketWait {
                 Receipts(receipts.iter().filter(|receipt| receipt.signer() == *node).cloned().collect())
             };
             let by_node: Vec<_> = nodes.iter().map(of).collect();
-            let missing = self.barrier.evaluate(&by_node, copies, self.listed_at.elapsed() >= RETRY_GRACE);
-            let lacks = |signer: PublicKey| {
-                missing.0.iter().any(|gap| gap.node.and_then(|node| nodes.get(node)) == Some(&signer))
-            };
-            if let Some(receipt) = receipts.iter().find(|receipt| may_be_truncated(receipt) && lacks(receipt.signer()))
-            {
-                self.report_truncation(&publication, receipt.signer());
-            }
-            Ok(missing)
+            Ok(self.barrier.evaluate(&by_node, copies, self.listed_at.elapsed() >= RETRY_GRACE))
         })
-    }
-
-    /// Subscribers report a truncated receipt themselves, except for older releases.
-    fn report_truncation(&mut self, publication: &BucketPublication, signer: PublicKey) {
-        if !std::mem::replace(&mut self.has_reported_truncation, true) {
-            let message = format!("the receipt of {signer} is at its size limit, and may leave out awaited objects");
-            publication.status.report_error(&Diagnostic::new(ErrorCode::ReceiptTruncated, message));
-        }
     }
 
     /// Applies the catalog's new entries.

@@ -10,7 +10,6 @@ use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::shard::handover::{HandoverRound, Verdict};
 use rhio_core::wire::CloseCode;
-use rhio_net::protocol::shard::CAPABILITY;
 use rhio_net::rpc;
 use rhio_net::stream::StreamError;
 use rhio_replication::runtime::timeouts::within;
@@ -71,7 +70,7 @@ pub async fn request_verdicts(destination: &Destination, attempts: &mut [&mut At
         let owned = attempts.iter().filter(|attempt| is_of(attempt, owner));
         let objects = owned.map(|attempt| Version { key: attempt.key.to_string(), hash: attempt.hash }).collect();
         let bucket = subscription.remote.clone();
-        let prefix = Some(subscription.keys.prefix.clone());
+        let prefix = subscription.keys.prefix.clone();
         let request = Request { author: subscription.author, bucket, prefix, verify, needs_probe, objects };
         async move { (owner, send(cx, owner, &request).await) }
     });
@@ -133,12 +132,6 @@ pub async fn send(cx: &Context, owner: PublicKey, request: &Request) -> Result<R
     // A request names keys, so the owner must be in a forwarding grant, the author's signed list of readers.
     if !may_read(cx, &owner, request.author, &request.bucket) {
         return Err(blocked(ErrorCode::ShardAccess, "is not admitted by a valid forwarding grant of the author"));
-    }
-    if !connection.supports(CAPABILITY).await {
-        return Err(match connection.capabilities() {
-            Some(_) => blocked(ErrorCode::ShardTooOld, "runs a release without shards"),
-            None => blocked(ErrorCode::ShardUnreachable, "has not sent its capabilities"),
-        });
     }
     let exchange = async {
         let response: Response = rpc::call(&connection, request).await?;

@@ -69,8 +69,7 @@ async fn check_all(cx: &Context, peer: &PublicKey, request: Request) -> Response
     let deadline = Instant::now() + CHECK_TIMEOUT;
     // If a probe object written by the requester is visible here, both nodes use one bucket and there is only one copy.
     for subscription in subscriptions.iter().filter(|_| verify) {
-        let prefix = request.prefix.as_ref().unwrap_or(&subscription.keys.prefix);
-        match timeout_at(deadline, probe::is_visible(subscription, prefix, peer)).await {
+        match timeout_at(deadline, probe::is_visible(subscription, &request.prefix, peer)).await {
             Ok(Ok(false)) => {}
             Ok(Ok(true)) => return all(Verdict::SameBucket),
             Ok(Err(_)) | Err(_) => return all(Verdict::Unavailable),
@@ -108,7 +107,7 @@ async fn shares_bucket(
     let reverse = Request {
         author: request.author,
         bucket: request.bucket.clone(),
-        prefix: Some(subscription.keys.prefix.clone()),
+        prefix: subscription.keys.prefix.clone(),
         verify: true,
         needs_probe: false,
         objects: vec![request.objects.first()?.clone()],

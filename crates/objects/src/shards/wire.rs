@@ -17,13 +17,11 @@ pub struct Request {
     pub author: PublicKey,
     /// The bucket's name at the author.
     pub bucket: String,
-    /// The requester's `prefix`, below which it writes its probe object. Earlier releases do not send it.
-    #[serde(default)]
-    pub prefix: Option<String>,
+    /// The requester's `prefix`, below which it writes its probe object.
+    pub prefix: String,
     /// Whether the owner reads its copies back to confirm them. If not, it only reports whether it stores them.
     pub verify: bool,
     /// The requester's bucket is too full for the probe object that detects a shared bucket, so the owner has to write it.
-    #[serde(default)]
     pub needs_probe: bool,
     pub objects: Vec<Version>,
 }
@@ -39,8 +37,7 @@ pub struct Version {
 pub struct Response {
     /// One for each object, in order.
     pub verdicts: Vec<Verdict>,
-    /// The owner has written the probe that `needs_probe` asked for. Earlier releases ignore that field.
-    #[serde(default)]
+    /// The owner has written the probe that `needs_probe` asked for.
     pub has_probed: bool,
 }
 
@@ -93,12 +90,12 @@ mod tests {
         let version = || Version { key: "\0".repeat(MAX_KEY_LEN), hash: BlobHash::from_bytes([0; 32]) };
         let objects = std::iter::repeat_with(version).take(MAX_OBJECTS).collect();
         let author = p2panda_core::SigningKey::from_bytes(&[1; 32]).verifying_key().into();
-        let prefix = Some("\0".repeat(MAX_KEY_LEN));
+        let prefix = "\0".repeat(MAX_KEY_LEN);
         let request = Request { author, bucket: "\0".repeat(255), prefix, verify: true, needs_probe: true, objects };
         assert!(serde_json::to_vec(&request).unwrap().len() <= MAX_REQUEST_LEN);
 
-        let response: Response = serde_json::from_str(r#"{"verdicts":["confirmed","later"],"later":1}"#).unwrap();
+        let response: Response =
+            serde_json::from_str(r#"{"verdicts":["confirmed","later"],"has_probed":false,"later":1}"#).unwrap();
         assert_eq!(response.verdicts, [Verdict::Confirmed, Verdict::Unavailable]);
-        assert!(!response.has_probed);
     }
 }

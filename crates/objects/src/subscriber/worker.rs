@@ -289,7 +289,7 @@ impl LogConsumer for BucketSubscriber<'_> {
         let _notice = match subscription.is_full_replica() || provider.is_replica() {
             true => None,
             false => match partial_readers::notify(&provider.connection, &subscription.remote).await {
-                Ok(notice) => notice,
+                Ok(notice) => Some(notice),
                 Err(error) => {
                     subscription.queries.park(catalog);
                     return Err(error.into());

@@ -1,5 +1,5 @@
-//! Opens the QUIC stream on which an object's content is requested from a peer, with the compression and priority that
-//! the peer supports. One rhio frame selects those, and the iroh-blobs protocol follows.
+//! Opens the QUIC stream on which an object's content is requested from a peer. One rhio frame sets the priority, and
+//! the iroh-blobs protocol follows. The response comes in chunks that may be compressed.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,7 +9,6 @@ use rhio_blobs::fetch::{Fetch, fetch_assembling};
 use rhio_blobs::outboard::Assembly;
 use rhio_blobs::serve::SendStream;
 use rhio_core::id::BlobHash;
-use rhio_core::wire::Frame;
 use rhio_net::connection::Connection;
 use rhio_net::priority::Priority;
 use rhio_net::protocol::content;
@@ -27,39 +26,27 @@ const MAX_STALLS: u32 = 10;
 pub struct Response {
     /// For the status frames that precede the response to a user request.
     pub frames: FrameReader,
-    /// Counts the bytes that compression saves. Set if the response comes in chunks that may be compressed.
-    savings: Option<Savings>,
+    /// Counts the bytes that compression saves.
+    savings: Savings,
 }
 
 impl Response {
     /// The bytes of the iroh-blobs response.
     pub fn into_body(self) -> Result<impl RecvStream, TransferError> {
         let recv = self.frames.into_stream()?;
-        Ok(match self.savings {
-            Some(savings) => ChunkReader::new(recv, move |bytes| savings.add(SavingMethod::Compression, bytes)),
-            None => ChunkReader::unframed(recv),
-        })
+        Ok(ChunkReader::new(recv, move |bytes| self.savings.add(SavingMethod::Compression, bytes)))
     }
 }
 
-/// Opens a content stream, without waiting for the peer's capabilities. The caller sends the iroh-blobs request.
+/// Opens a content stream. The caller sends the iroh-blobs request.
 pub async fn open(
     connection: &Connection,
     priority: Priority,
 ) -> Result<(impl SendStream + use<>, Response), TransferError> {
-    let supports = |name| connection.capabilities().is_some_and(|all| all.contains(name));
-    let is_chunked = supports(content::ZSTD_CAPABILITY);
-    // A plain `Blob` request is served at the lowest priority, `History`, which is that of a backlog.
     let opening = async {
         let (mut writer, frames) = stream::open(connection).await?;
-        if is_chunked {
-            writer.send_extension(content::ZSTD_REQUEST, &content::encode(priority)).await?;
-        } else if supports(content::CAPABILITY) && priority > Priority::History {
-            writer.send_extension(content::REQUEST, &content::encode(priority)).await?;
-        } else {
-            writer.send(&Frame::Blob).await?;
-        }
-        let savings = is_chunked.then(|| connection.savings().clone());
+        writer.send_extension(content::ZSTD_REQUEST, &content::encode(priority)).await?;
+        let savings = connection.savings().clone();
         Ok((writer.into_stream()?, Response { frames, savings }))
     };
     within(stall_timeout(), opening).await

@@ -254,16 +254,13 @@ fn buffer(downloader: Downloader, range: Range<u64>) -> Span {
 
 const _: () = assert!(rhio_core::objects::writer::delta::WINDOW <= delta::MAX_BLOCKS);
 
-/// Tries each source that has the capability. `None` if none delivers.
+/// Tries each source. `None` if none delivers.
 async fn fetch_hashes(remote: &RemoteContent, blocks: Range<u64>) -> Option<Window> {
     let RemoteContent { subscription, wanted, put, priority, .. } = remote;
     let mut tried = BTreeSet::new();
     loop {
         let mut source = subscription.sources.select(&tried, *wanted, (blocks.end - blocks.start) * 32)?;
         tried.insert(source.peer);
-        if !source.connection.supports(delta::CAPABILITY).await {
-            continue;
-        }
         source.permit = source.connection.content_permit(*priority).await;
         match request_hashes(remote, &source.connection, blocks.clone()).await {
             Ok(hashes) => return Some(Window { blocks, hashes, savings: source.connection.savings().clone() }),

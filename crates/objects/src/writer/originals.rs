@@ -7,7 +7,7 @@ use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::succession::VersionId;
-use rhio_replication::services::{CallError, PeerRequestError, Service};
+use rhio_replication::services::Service;
 use tokio::time::timeout;
 
 use super::backup;
@@ -36,7 +36,6 @@ pub async fn succeeded_by(
     let request = PredecessorRequest { buckets: subscription.bucket_pair(), key: put.key.to_string(), successor };
     match Predecessor::call(&cx.replication, &subscription.author, &request).await {
         Ok(response) => Ok(response.predecessor.filter(|it| it.version == version_id(object)).map(|it| it.hash)),
-        Err(CallError::NoResponse(PeerRequestError::Unsupported)) => Ok(None),
         Err(_) => Err(TransferError::Retry("the author does not report which version its object has replaced")),
     }
 }

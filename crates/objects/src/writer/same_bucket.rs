@@ -10,7 +10,6 @@ use rhio_blobs::bucket::{BucketError, Condition, Content, Labels, Listed, Object
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
 use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
-use rhio_net::protocol::exists;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tracing::debug;
 
@@ -146,9 +145,6 @@ impl Probe<'_> {
         let Some(author) = cx.replication.links.get(&subscription.author) else {
             return if subscription.provider() == Some(subscription.author) { Err(NO_RESPONSE) } else { Ok(None) };
         };
-        if !author.try_supports(exists::CAPABILITY).await.ok_or(NO_RESPONSE)? {
-            return Ok(None);
-        }
         let paused = TransferError::Retry(
             "the destination may be the author's own bucket; resume the subscription to check that",
         );

@@ -9,7 +9,7 @@ use rhio_net::rpc;
 use crate::transfer::content_stream::idle_timeout;
 use crate::transfer::error::TransferError;
 
-/// Returns `None` if the author refuses or its check is inconclusive. The author must have [`exists::CAPABILITY`].
+/// Returns `None` if the author refuses or its check is inconclusive.
 /// `epoch` is the oldest generation of the author's log that the local copy may stem from. If the bucket is a
 /// directory, the author reports the object as absent only if it knows which drives were mounted in that generation.
 pub async fn exists(
@@ -18,8 +18,7 @@ pub async fn exists(
     key: &ObjectKey,
     epoch: Option<u64>,
 ) -> Result<Option<bool>, TransferError> {
-    let takes_epoch = author.supports(exists::EPOCH_CAPABILITY).await;
-    let request = exists::Request { bucket: bucket.to_owned(), key: key.clone(), epoch: epoch.filter(|_| takes_epoch) };
+    let request = exists::Request { bucket: bucket.to_owned(), key: key.clone(), epoch };
     let response = idle_timeout().run(author, rpc::call(author, &request)).await.ok_or(TransferError::Stalled)?;
     Ok(response.ok().map(|response| response.exists))
 }

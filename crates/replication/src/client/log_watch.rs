@@ -14,7 +14,7 @@ use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
 use rhio_core::peers::grant::{Offer, SignedGrant, listed};
 use rhio_core::statement::StatementError;
-use rhio_core::wire::{CloseCode, Frame, Interest, LogState, MAX_LOGS};
+use rhio_core::wire::{CloseCode, Frame, Interest, LogState};
 use rhio_net::discovery::gossip::Gossip;
 use rhio_net::{Connection, FrameReader, FrameWriter, StreamError};
 
@@ -126,7 +126,7 @@ impl LogWatch {
             };
             match frame {
                 Some(Frame::Logs(logs)) => {
-                    let Some(replica) = &mut self.replica else { return self.selected(logs) };
+                    let Some(replica) = &mut self.replica else { return Ok(self.selected(logs)) };
                     replica.logs = logs;
                     return self.listed();
                 }
@@ -164,11 +164,10 @@ impl LogWatch {
         &self.referred
     }
 
-    /// Removes other streams' logs from the list of an older release. A full list may lack some of this stream's.
-    fn selected(&self, mut logs: Vec<LogState>) -> Result<Vec<LogState>, StreamError> {
-        let is_full = logs.len() == MAX_LOGS;
+    /// Removes other streams' logs, which the author must not have listed.
+    fn selected(&self, mut logs: Vec<LogState>) -> Vec<LogState> {
         logs.retain(|log| !self.selection.is_other_stream(&log.descriptor));
-        if is_full && logs.len() < MAX_LOGS { Err(StreamError::Closed(CloseCode::Unavailable)) } else { Ok(logs) }
+        logs
     }
 
     /// The replica's logs that a grant lists. Without a grant the watch fails, so that such a replica cannot keep it

@@ -30,7 +30,7 @@ pub enum Scope {
         name: String,
         prefix: String,
     },
-    /// A whole stream. Only a peer with the capability `source-stream` can decode it.
+    /// A whole stream.
     Stream {
         name: String,
         subjects: Vec<Filter>,
@@ -53,14 +53,6 @@ impl Scope {
             Self::Subject(filter) => std::slice::from_ref(filter),
             Self::Stream { subjects, .. } => subjects,
             Self::Bucket { .. } => &[],
-        }
-    }
-
-    /// The same for an older release, with a stream's subjects in place of the stream.
-    fn by_subject(&self) -> Vec<Self> {
-        match self {
-            Self::Stream { subjects, .. } => subjects.iter().cloned().map(Self::Subject).collect(),
-            _ => vec![self.clone()],
         }
     }
 
@@ -96,16 +88,6 @@ pub struct Skipped {
 }
 
 impl Skipped {
-    /// The same for an older release. The copy of a whole stream has the subjects of its source.
-    pub fn by_subject(&self) -> Vec<Self> {
-        let is_copy = matches!(self.source, Some(Scope::Stream { .. }));
-        let part = |scope: Scope| {
-            let source = if is_copy { Some(scope.clone()) } else { self.source.clone() };
-            Self { scope, source, ..*self }
-        };
-        self.scope.by_subject().into_iter().map(part).collect()
-    }
-
     /// Whether a subscription gets such items from their author.
     pub fn is_covered_by(&self, author: PublicKey, scope: &Scope) -> bool {
         let is_same_kind = self.scope.noun() == scope.noun();
@@ -157,12 +139,6 @@ pub struct Notices {
 }
 
 impl Notices {
-    /// The same without [`Scope::Stream`], for an older release.
-    pub fn by_subject(&self) -> Self {
-        let skipped = self.skipped.iter().flat_map(Skipped::by_subject).collect();
-        Self { skipped, waiting: self.waiting.iter().flat_map(Scope::by_subject).collect() }
-    }
-
     pub fn is_empty(&self) -> bool {
         self.skipped.is_empty() && self.waiting.is_empty()
     }
@@ -260,19 +236,14 @@ mod tests {
     }
 
     #[test]
-    fn streams_match_by_name_and_reach_older_releases_as_subjects() {
+    fn streams_match_by_name() {
         let filter = Filter::parse("s.>").unwrap();
         let stream = |name: &str| Scope::Stream { name: name.to_owned(), subjects: vec![filter.clone()] };
         assert!(stream("S").overlaps(&stream("S")) && !stream("S").overlaps(&stream("T")));
         assert!(stream("S").overlaps(&Scope::Subject(filter.clone())) && !stream("S").overlaps(&bucket("S", "")));
-        let about = |scope: Scope| Notices {
-            skipped: vec![Skipped { scope: scope.clone(), ..skipped(Some(scope.clone())) }],
-            waiting: vec![scope],
-        };
-        let notices = about(stream("S"));
+        let notices = Notices { skipped: vec![skipped(Some(stream("S")))], waiting: vec![stream("S")] };
         assert!(notices.encode().ends_with(br#""waiting":[{"stream":{"name":"S","subjects":["s.>"]}}]}"#));
         assert_eq!(Notices::decode(notices.encode()).unwrap(), notices);
-        assert_eq!(notices.by_subject(), about(Scope::Subject(filter)));
     }
 
     #[test]

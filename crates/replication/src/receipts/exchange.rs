@@ -20,7 +20,7 @@ use rhio_core::codec::DecodeError;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::receipts::format::{MAX_RECEIPT_LEN, NumberSet, Receipt, ReceiptClaim};
 use rhio_core::wire::CloseCode;
-use rhio_net::protocol::receipts::{CAPABILITY, RECEIPT, REQUEST};
+use rhio_net::protocol::receipts::{RECEIPT, REQUEST};
 use rhio_net::{Connection, FrameReader, FrameWriter, Incoming, StreamError, stream};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -146,10 +146,8 @@ async fn keep_open(cx: Arc<Context>, author: PublicKey, peer: PublicKey) {
     loop {
         let connection = cx.links.wait(&peer).await;
         let started = Instant::now();
-        if connection.supports(CAPABILITY).await {
-            let Err(error) = session(&cx, author, peer, &connection).await;
-            debug!(%peer, %error, "receipt stream ended");
-        }
+        let Err(error) = session(&cx, author, peer, &connection).await;
+        debug!(%peer, %error, "receipt stream ended");
         if started.elapsed() > BACKOFF.max {
             backoff.reset();
         }

@@ -1,9 +1,10 @@
 //! Sends a request's bytes to a named service, and classifies its failure. Peers announce capabilities when they
-//! connect, so a request that an older release would not understand is never sent.
+//! connect, so a request for a service that a peer lacks is never sent.
 
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
 use rhio_net::connection::Connection;
+use rhio_net::protocol::is_optional;
 use rhio_net::protocol::service::{MAX_LEN, Request, Response};
 use rhio_net::rpc::{self, IdleTimeout};
 use thiserror::Error;
@@ -17,7 +18,7 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 pub enum PeerRequestError {
     #[error("not connected to the peer")]
     NotConnected,
-    /// The peer lacks the capability.
+    /// The peer lacks an [optional](is_optional) service.
     #[error("the peer runs an older release")]
     Unsupported,
     /// The request failed, and may be retried.
@@ -25,20 +26,14 @@ pub enum PeerRequestError {
     Failed(String),
 }
 
-/// Sends one request on this connection, if the peer has `capability`.
-pub async fn send_on(
-    connection: &Connection,
-    capability: &str,
-    service: &str,
-    body: &[u8],
-) -> Result<Bytes, PeerRequestError> {
+/// Sends one request on this connection, if the peer has the service.
+pub async fn send_on(connection: &Connection, service: &str, body: &[u8]) -> Result<Bytes, PeerRequestError> {
     let request = Request::new(service, body);
     if request.payload().len() > MAX_LEN {
         return Err(PeerRequestError::Failed(format!("the request exceeds {MAX_LEN} bytes")));
     }
-    if !connection.supports(capability).await {
-        let is_known = connection.capabilities().is_some() && connection.close_reason().is_none();
-        return Err(if is_known { PeerRequestError::Unsupported } else { PeerRequestError::NotConnected });
+    if is_optional(service) && !connection.negotiated().await.ok_or(PeerRequestError::NotConnected)?.contains(service) {
+        return Err(PeerRequestError::Unsupported);
     }
     let error: SessionError = match IdleTimeout::default().run(connection, rpc::call(connection, &request)).await {
         Some(Ok(Response(body))) => return Ok(body),

@@ -96,7 +96,11 @@ impl From<&StreamError> for ErrorCode {
 
 impl From<&ConnectionFailure> for ErrorCode {
     fn from(reason: &ConnectionFailure) -> Self {
-        if reason.is_refusal() { Self::PeerRefusesConnection } else { Self::NotConnected }
+        match reason {
+            ConnectionFailure::Outdated => Self::PeerTooOld,
+            _ if reason.is_refusal() => Self::PeerRefusesConnection,
+            _ => Self::NotConnected,
+        }
     }
 }
 

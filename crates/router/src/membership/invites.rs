@@ -174,7 +174,6 @@ impl Membership {
 
     fn join_error(&self, token: &Token, error: &JoinError) -> CommandError {
         let reason = match error {
-            JoinError::Unsupported => format!("{error}; upgrade it, or list both nodes in each other's 'nodes'"),
             JoinError::Stream(_) => format!("no reply from the inviter: {error}; repeat the join with the same token"),
             JoinError::Dial(_) if token.expires <= now_millis() => return expired(),
             JoinError::Dial(NetworkError::NoRelay(failure)) => {

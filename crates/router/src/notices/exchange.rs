@@ -8,8 +8,6 @@ use std::time::Duration;
 
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
-use rhio_net::protocol::notices::CAPABILITY;
-use rhio_net::protocol::source_stream;
 use rhio_net::{Connection, Incoming, StreamError, rpc, stream};
 use rhio_replication::notices::format::{NoticeReport, NoticeRequest, Notices, Scope, Skipped};
 use rhio_replication::notices::store::PublicationNotices;
@@ -54,10 +52,8 @@ async fn keep_open(contexts: Contexts, author: PublicKey, mut subscribed: watch:
     let mut retries = backoff();
     loop {
         let connection = contexts.replication.links.wait(&author).await;
-        if connection.supports(CAPABILITY).await {
-            let Err(error) = receive(&contexts, author, &connection, &mut subscribed).await;
-            debug!(peer = %author, %error, "notice stream ended");
-        }
+        let Err(error) = receive(&contexts, author, &connection, &mut subscribed).await;
+        debug!(peer = %author, %error, "notice stream ended");
         if timeout(retries.next_delay(), connection.closed()).await.is_ok() {
             retries = backoff();
         }
@@ -100,25 +96,21 @@ pub fn not_covered(skipped: &[Skipped], publisher: PublicKey, subscribed: &[(Pub
     skipped.iter().filter(is_lacking).cloned().collect()
 }
 
-/// Requests an author's current notices. An older release has none.
+/// Requests an author's current notices.
 pub async fn fetch(contexts: &Contexts, author: PublicKey) -> Result<Notices, SessionError> {
     let connection = contexts.replication.links.get(&author).ok_or(StreamError::Closed(CloseCode::Unavailable))?;
-    if !connection.supports(CAPABILITY).await {
-        return Ok(Notices::default());
-    }
     Ok(IdleTimeout::default().run(&connection, rpc::call(&connection, &NoticeRequest)).await.ok_or(PeerTimeout)??)
 }
 
 /// The author's end.
 pub async fn serve(contexts: &Contexts, incoming: Incoming) -> Result<(), SessionError> {
-    let Incoming { peer, mut reader, mut writer, connection } = incoming;
+    let Incoming { peer, mut reader, mut writer, .. } = incoming;
     let store = &contexts.replication.notices;
     let Some(_permit) = store.streams.try_acquire(peer) else {
         writer.reset(CloseCode::Unavailable);
         return Ok(());
     };
     within::<_, SessionError>(RESPONSE_TIMEOUT, rpc::receive::<NoticeRequest>(&mut reader)).await?;
-    let has_streams = connection.supports(source_stream::CAPABILITY).await;
     collect::refresh(contexts);
     let mut published = store.published.subscribe();
     let mut sent = None;
@@ -128,15 +120,12 @@ pub async fn serve(contexts: &Contexts, incoming: Incoming) -> Result<(), Sessio
         let notices = addressed_to(peer, &published.borrow_and_update());
         if sent.as_ref() != Some(&notices) {
             sent = Some(notices.clone());
-            let frame = if has_streams { notices.clone() } else { notices.by_subject() };
-            within::<_, SessionError>(FRAME_TIMEOUT, rpc::send(&mut writer, &frame)).await?;
+            within::<_, SessionError>(FRAME_TIMEOUT, rpc::send(&mut writer, &notices)).await?;
         }
         tokio::select! {
             report = rpc::receive::<NoticeReport>(&mut reader) => {
                 let NoticeReport(reported) = report?;
-                let is_reported =
-                    |one: &Skipped| reported.contains(one) || one.by_subject().iter().any(|part| reported.contains(part));
-                let skipped = notices.skipped.into_iter().filter(is_reported).collect();
+                let skipped = notices.skipped.into_iter().filter(|one| reported.contains(one)).collect();
                 _report = store.reports.insert(peer, Notices { skipped, waiting: Vec::new() });
             }
             Ok(()) = published.changed() => {}

@@ -10,7 +10,6 @@ use std::time::SystemTime;
 use rhio_api::model::{Comparison, Verification};
 use rhio_core::id::PublicKey;
 use rhio_messages::subscription::Subscription;
-use rhio_net::protocol::notices::CAPABILITY;
 use rhio_objects::subscription::BucketSubscription;
 use rhio_replication::notices::format::{self, Scope, Skipped};
 use rhio_replication::notices::store::{PublicationNotices, ReceivedNotices};
@@ -89,18 +88,8 @@ impl<'a> NoticeSnapshot<'a> {
         if self.skipped(id).is_empty() {
             return Vec::new();
         }
-        let mut since: BTreeMap<_, _> = self.reports.iter().map(|report| (report.peer, report.at)).collect();
-        let is_older_release = |peer: &PublicKey| {
-            let connection = self.contexts.replication.links.get(peer);
-            connection.is_some_and(|connection| connection.capabilities().is_some_and(|has| !has.contains(CAPABILITY)))
-        };
-        let older = readership.list().into_iter().filter(|reader| is_older_release(&reader.peer));
-        since.extend(older.map(|reader| (reader.peer, reader.since)));
-        let of_reader = |(peer, since): (PublicKey, SystemTime)| {
-            let warning = self.of_reader(id, peer)?;
-            // An older release does not report whether it subscribes to their author too.
-            Some(SkipWarning { is_total: warning.is_total && !is_older_release(&peer), since, ..warning })
-        };
+        let since: BTreeMap<_, _> = self.reports.iter().map(|report| (report.peer, report.at)).collect();
+        let of_reader = |(peer, since)| Some(SkipWarning { since, ..self.of_reader(id, peer)? });
         let admitted = since.into_iter().filter(|(peer, _)| readership.admits(peer));
         admitted.filter_map(of_reader).take(MAX_SUBSCRIBERS).collect()
     }

@@ -17,7 +17,7 @@ use rhio_net::Connection;
 use rhio_net::protocol::service::{PUBLICATIONS, PUBLICATIONS_CHANGED};
 use rhio_replication::context::Context;
 use rhio_replication::runtime::supervisor::backoff;
-use rhio_replication::services::{self, CallError, Json, PeerRequestError, Raw, Service};
+use rhio_replication::services::{self, CallError, Json, Raw, Service};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -47,7 +47,6 @@ struct PublicationsChanged;
 
 impl Service for PublicationsChanged {
     const NAME: &'static str = PUBLICATIONS_CHANGED;
-    const CAPABILITY: &'static str = PUBLICATIONS;
     type Request = ();
     type Response = ();
     type Codec = Raw;
@@ -107,11 +106,10 @@ impl Listings {
     async fn respond(&self, peer: PublicKey, mut request: Request) -> Option<Listing> {
         let mut listing = self.reconciler.listing(&peer)?;
         // Only a pattern's readers can cause requests to NATS or S3.
-        let has_mirrors = listing.mirrors.as_ref().is_some_and(|mirrors| !mirrors.patterns.is_empty());
-        request.relist.retain(|kind| {
-            listing.readable_patterns(*kind).is_some_and(|all| !all.is_empty())
-                || has_mirrors && *kind == SourceKind::Stream
-        });
+        let has_mirrors = !listing.mirrors.patterns.is_empty();
+        request
+            .relist
+            .retain(|kind| !listing.readable_patterns(*kind).is_empty() || has_mirrors && *kind == SourceKind::Stream);
         if !request.relist.is_empty() {
             let mut relists = Vec::new();
             for kind in request.relist {
@@ -173,16 +171,9 @@ impl Listings {
         let _fetching = followed.fetching.lock().await;
         let listing = fetch(&self.cx, author, connection, request).await?;
         let is_complete = request.relist.iter().all(|kind| listing.has_all(*kind));
-        let is_older_release = listing.patterns.is_none();
         if self.reconciler.set_listing(author, Some(listing)) {
             // The author's notification refers to the listing that this one has replaced.
             followed.changed.notify_one();
-        }
-        // It ignores `relist`, and does not report what its patterns skip.
-        if is_older_release {
-            let message =
-                format!("peer {} cannot confirm that its list is complete; upgrade it", self.cx.short_name(&author));
-            return Err(FetchError::Final(Diagnostic::new(ErrorCode::SourceUnavailable, message)));
         }
         if is_complete { Ok(()) } else { Err(FetchError::Final(self.incomplete(&author))) }
     }
@@ -239,7 +230,7 @@ impl Listings {
                     }
                 }
                 Err(failure) => {
-                    if failing_for >= GRACE || failure.error_code() == ErrorCode::PeerLacksFeature {
+                    if failing_for >= GRACE {
                         self.reconciler.set_input(input(), Err(failure));
                     } else {
                         self.reconciler.set_stale(input());
@@ -288,11 +279,7 @@ pub(super) async fn fetch(
             format!("the list of publications of peer {author} is invalid or too large"),
         ))),
         Err(CallError::NoResponse(error)) => {
-            let failure = services::diagnose(cx, &author, PUBLICATIONS, &error);
-            Err(match error {
-                PeerRequestError::Unsupported => FetchError::Final(failure),
-                PeerRequestError::NotConnected | PeerRequestError::Failed(_) => FetchError::Retryable(failure),
-            })
+            Err(FetchError::Retryable(services::diagnose(cx, &author, PUBLICATIONS, &error)))
         }
     }
 }

@@ -43,7 +43,7 @@ impl Router {
 
 /// The streams that are published for mirrors, and not for copies.
 fn only_mirrored(listing: &Listing) -> impl Iterator<Item = &String> {
-    let mirrored = listing.mirrors.iter().flat_map(|mirrors| &mirrors.streams);
+    let mirrored = listing.mirrors.streams.iter();
     mirrored.filter(|name| listing.streams.iter().all(|whole| whole.name != **name))
 }
 

@@ -16,8 +16,6 @@ use rhio_core::receipts::missing::{Missing, MissingItems, Reason};
 use rhio_core::subject::Filter;
 use rhio_messages::publication::Publication;
 use rhio_messages::receipts::wait::StreamWait;
-use rhio_net::protocol::Version;
-use rhio_net::protocol::receipts::CAPABILITY;
 use rhio_objects::receipts::wait;
 use rhio_replication::server::readership::Readership;
 use tokio::time::{Instant, timeout_at};
@@ -28,13 +26,6 @@ use crate::notices::{self, NoticeSnapshot};
 
 /// How long a report may take. Publications that are not compared by then are reported as unknown.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Whether a peer is connected and runs a release without receipts.
-pub(super) fn is_unsupported(cx: &Contexts, peer: &PublicKey) -> bool {
-    cx.replication.links.get(peer).is_some_and(|connection| {
-        connection.version() < Version::V2 || connection.capabilities().is_some_and(|has| !has.contains(CAPABILITY))
-    })
-}
 
 /// A publication's readers, each with the time of its last receipt: those that are listed, are reading, or have signed.
 fn readers(cx: &Contexts, readership: &Readership, logs: &[LogId]) -> BTreeMap<PublicKey, Option<u64>> {
@@ -78,16 +69,14 @@ fn rows(
     let mut rows = Vec::new();
     for (index, (reader, signed_at)) in readers.into_iter().enumerate() {
         let node = cx.replication.links.name(&reader).unwrap_or_else(|| reader.to_string());
-        let is_unsupported = is_unsupported(cx, &reader);
         // A listed reader need not subscribe. Only a subscriber signs receipts, or reports which items it is missing.
         let is_subscriber = signed_at.is_some() || snapshot.has_reported(reader);
         let skipped = snapshot.of_reader(source.id, reader).filter(|_| is_subscriber);
-        let gaps = lacking.iter().filter(|_| !is_unsupported).flat_map(|tally| &tally.0);
+        let gaps = lacking.iter().flat_map(|tally| &tally.0);
         let gaps = gaps.filter(|gap| gap.node.is_none_or(|node| node == index));
         let missing: Vec<_> = gaps.map(|gap| describe_missing(gap, unit, |_| Some(node.clone()))).collect();
         let error = lacking.as_ref().err().map(ToString::to_string);
         let (state, detail) = match (&error, &skipped) {
-            _ if is_unsupported => (ReceiptState::Unsupported, "receipts not supported"),
             (Some(error), _) => (ReceiptState::Unknown, error.as_str()),
             _ if signed_at.is_none() => (ReceiptState::NoReceipt, "no receipt"),
             _ if !missing.is_empty() => (ReceiptState::Behind, "behind"),

@@ -35,7 +35,7 @@ impl Known<'_> {
             report.listings.iter().filter_map(|(author, kind)| Some((self.facts.listings.get(author)?, *kind)));
         let listed = listings.flat_map(|(listing, kind)| {
             let sources = if kind == SourceKind::Stream { &listing.streams } else { &listing.buckets };
-            sources.iter().map(|source| &source.name).chain(listing.mirrors.iter().flat_map(|it| &it.streams))
+            sources.iter().map(|source| &source.name).chain(&listing.mirrors.streams)
         });
         let local = self.facts.streams.iter().flat_map(BTreeMap::keys).filter(|_| report.node.is_none());
         near_match(name, listed.chain(local))

@@ -11,7 +11,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
 use rhio_messages::{consumers, describe, verify};
 use rhio_net::links::Incoming;
-use rhio_net::protocol::service::{self, CAPABILITY, MAX_LEN};
+use rhio_net::protocol::service::{self, MAX_LEN};
 use rhio_net::rpc::{self, IdleTimeout};
 use rhio_objects::publisher::{listing_server, tags_server};
 use rhio_objects::subscriber::mirror;
@@ -98,7 +98,7 @@ impl PeerRequests {
     /// Sends one request to a connected peer. It does not dial.
     pub async fn request(&self, peer: &PublicKey, service: &str, body: &[u8]) -> Result<Bytes, PeerRequestError> {
         let connection = self.contexts.replication.links.get(peer).ok_or(PeerRequestError::NotConnected)?;
-        services::send_on(&connection, CAPABILITY, service, body).await
+        services::send_on(&connection, service, body).await
     }
 
     pub(super) async fn serve(&self, mut incoming: Incoming) -> Result<(), SessionError> {

@@ -2,11 +2,10 @@
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any
 
 from ._http import Http
 from ._records import encode
-from ._requests import CollectionError, NotFoundError, send, send_bytes
+from ._requests import CollectionError, send_bytes
 
 # The longest line that a node accepts.
 _MAX_LINE_LEN = 405_504
@@ -93,20 +92,9 @@ def _requests(items: Iterable[tuple[str, object]]) -> Iterator[tuple[list[bytes]
 
 
 def _post(http: Http, path: str, lines: list[bytes], done: int) -> BatchReport:
-    response = _request(http, path, lines, was_reached=done > 0)
+    headers = {"Content-Type": "application/x-ndjson"}
+    response = send_bytes(http, "POST", f"{path}/batch", [b"".join(lines)], headers, done > 0)[0]
     errors = [ItemError(done + e["line"], e["status"], e["error"], e.get("path")) for e in response.get("errors", [])]
     if not all(done < error.number <= done + len(lines) for error in errors):
         raise CollectionError("unexpected response from the node: an error names a line that was not sent")
     return BatchReport(response["written"], response["unchanged"], response["failed"], errors)
-
-
-def _request(http: Http, path: str, lines: list[bytes], was_reached: bool) -> Any:
-    headers = {"Content-Type": "application/x-ndjson"}
-    try:
-        return send_bytes(http, "POST", f"{path}/batch", [b"".join(lines)], headers, was_reached)[0]
-    except NotFoundError:
-        if was_reached:
-            raise
-    # An unknown route and an unknown collection have the same status. This raises for the latter.
-    send(http, "GET", f"{path}/ids?limit=1")
-    raise NotFoundError("the node's release has no batch writes; upgrade it", 404)

@@ -255,12 +255,10 @@ class Collection[T]:
         """Changes some properties of an entity, or creates it. `None` removes a property.
 
         `add` has a number for each `counter` or `sum` property to add to, and a list for each `union` property.
-        `remove` has a list of elements to remove for each `union` property; it raises `ConflictError` while a member
-        runs a release without this feature. With `merge`, objects in `properties` are merged into the current values
-        by RFC 7396, instead of replacing them.
+        `remove` has a list of elements to remove for each `union` property. With `merge`, objects in `properties` are
+        merged into the current values by RFC 7396, instead of replacing them.
         """
         body: dict[str, object] = {"properties": properties or {}, "add": add or {}}
-        # Older nodes refuse fields that they do not know.
         if remove:
             body["remove"] = remove
         if merge:
@@ -275,8 +273,7 @@ class Collection[T]:
         """Erases an entity's values and history at every member, also if it is deleted already. This cannot be undone.
 
         The node responds once it has purged its own streams, or after 5 seconds. Pending members erase the entity when
-        they learn of it; `erasure` shows when they have. Raises `NotFoundError` if the node has no delta of the entity,
-        and `ConflictError` while a member runs a release without erasure.
+        they learn of it; `erasure` shows when they have. Raises `NotFoundError` if the node has no delta of the entity.
         """
         path = self._entity_path(id) + _query(erase=True)
         erasure: Erasure = decode(Erasure, self._write("DELETE", path, None, if_match, idempotency_key)[0])

@@ -72,9 +72,7 @@ impl PromotionCandidate {
         match self.relation() {
             SiteRelation::Follows => true,
             // With both positions at hand, `--force` chooses the local one.
-            SiteRelation::Diverged if !(mode.is_forced() && self.is_source_current) => {
-                local.is_drill() || (source.term.is_none() && !source.is_unused)
-            }
+            SiteRelation::Diverged if !(mode.is_forced() && self.is_source_current) => local.is_drill(),
             _ => false,
         }
     }

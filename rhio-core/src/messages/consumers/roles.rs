@@ -42,8 +42,7 @@ pub struct Term {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConsumerAtSite {
     pub role: Role,
-    /// `None` at a 0.4 peer, which sends no terms.
-    pub term: Option<Term>,
+    pub term: Term,
     /// It has neither delivered nor passed a message.
     pub is_unused: bool,
 }
@@ -62,13 +61,13 @@ pub enum SiteRelation {
 }
 
 impl ConsumerAtSite {
-    /// The number of its term; zero if unknown.
+    /// The number of its term.
     pub fn number(self) -> u64 {
-        self.term.map_or(0, |term| term.number)
+        self.term.number
     }
 
     pub fn promotion(self) -> Option<PromotionKind> {
-        self.term?.promotion
+        self.term.promotion
     }
 
     /// Whether its position comes from a drill.
@@ -90,16 +89,10 @@ impl ConsumerAtSite {
         if (other.is_drill() && is_active) || (other.is_blank() && (is_active || !self.is_blank())) {
             return true;
         }
-        match (self.term, other.term) {
-            // A term that began beside the other consumer and has ended again may have been a drill too.
-            (Some(own), Some(other)) => {
-                own.number > other.number
-                    && !self.is_blank()
-                    && (is_active || own.promotion == Some(PromotionKind::Planned))
-            }
-            (Some(own), None) => is_active && own.promotion.is_some(),
-            (None, _) => is_active && (!self.is_unused || other.is_unused),
-        }
+        // A term that began beside the other consumer and has ended again may have been a drill too.
+        self.number() > other.number()
+            && !self.is_blank()
+            && (is_active || self.promotion() == Some(PromotionKind::Planned))
     }
 }
 
@@ -110,7 +103,7 @@ pub fn compare(local: ConsumerAtSite, source: ConsumerAtSite, is_shared: bool) -
     match (local.role, source.role) {
         (Role::Active, Role::Active) => SiteRelation::BothActive,
         (Role::Copy, _) => follows_if(source.role != Role::Copy && !source.is_drill()),
-        (_, Role::Copy) if local.is_drill() && source.term.is_some() => SiteRelation::Diverged,
+        (_, Role::Copy) if local.is_drill() => SiteRelation::Diverged,
         (_, Role::Copy) => leads_if(local.role == Role::Active || local.number() >= source.number()),
         (Role::Demoted, Role::Active) => follows_if(!is_shared || source.succeeds(local)),
         (Role::Demoted, Role::Demoted) if source.succeeds(local) => SiteRelation::Follows,
@@ -126,7 +119,7 @@ pub(super) mod tests {
     use super::*;
 
     pub fn site(role: Role, number: u64, promotion: Option<PromotionKind>) -> ConsumerAtSite {
-        ConsumerAtSite { role, term: Some(Term { number, promotion }), is_unused: false }
+        ConsumerAtSite { role, term: Term { number, promotion }, is_unused: false }
     }
 
     fn all() -> Vec<ConsumerAtSite> {
@@ -166,8 +159,6 @@ pub(super) mod tests {
             (site(Active, 1, Some(Drill)), Diverged),
             (site(Active, 0, None), Diverged),
             (unused, Diverged),
-            (ConsumerAtSite { term: None, ..unused }, Diverged),
-            (ConsumerAtSite { term: None, ..site(Active, 0, None) }, Follows),
             (site(Copy, 0, None), Leads),
         ] {
             assert_eq!(compare(demoted, source, true), expected, "{source:?}");

@@ -20,8 +20,6 @@ pub struct SubscriberAck {
     pub offset: LogOffset,
     /// It reports that it has skipped messages up to here, so a payload that it was sent may never have been stored.
     pub skipped: Position,
-    /// For a subscriber that may have skipped messages and cannot report it: where its current pull started.
-    pub trusted_from: Option<LogOffset>,
     /// What it was sent of each log of the stream.
     pub sent: Vec<Arc<Sent>>,
 }
@@ -48,9 +46,7 @@ impl SubscriberAcks {
 
     /// Whether one of them has stored this message.
     pub(super) fn has_stored(&self, position: Position, offset: LogOffset, subject: &[u8]) -> bool {
-        let trusted = self
-            .past(offset, subject)
-            .filter(|commit| !precedes(position, commit.skipped) && commit.trusted_from <= Some(offset));
+        let trusted = self.past(offset, subject).filter(|commit| !precedes(position, commit.skipped));
         trusted.flat_map(|commit| &commit.sent).any(|sent| sent.covers(position, offset, subject))
     }
 }

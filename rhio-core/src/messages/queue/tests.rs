@@ -49,14 +49,7 @@ fn acknowledged(filter: &str, offset: LogOffset, sent: Sent, skipped: u64) -> Su
     let mut committed = SubscriberAcks::default();
     let subjects = wanted(filter, None).subjects;
     let peer = key().verifying_key().into();
-    committed.record(SubscriberAck {
-        peer,
-        subjects,
-        offset,
-        skipped: at(skipped),
-        trusted_from: None,
-        sent: vec![Arc::new(sent)],
-    });
+    committed.record(SubscriberAck { peer, subjects, offset, skipped: at(skipped), sent: vec![Arc::new(sent)] });
     committed
 }
 

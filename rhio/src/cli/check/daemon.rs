@@ -86,7 +86,7 @@ fn has_own_check(status: &NodeStatus, problem: &Problem) -> bool {
     use ErrorCode::{ConnectionLost, NoAddress, NoLeader, NotConnected, PeerNotJoined, PeerRefusesConnection};
     let code = ErrorCode::find(&problem.code);
     matches!(code, Some(NotConnected | NoAddress | PeerRefusesConnection | ConnectionLost | PeerNotJoined | NoLeader))
-        || matches!(code, Some(ErrorCode::AllowMissing | ErrorCode::LeafPortOpen))
+        || matches!(code, Some(ErrorCode::AllowMissing | ErrorCode::LeafPortOpen | ErrorCode::PeerTooOld))
         || status.collections.iter().any(|collection| problem.what == format!("collection '{}'", collection.name))
 }
 

@@ -10,6 +10,7 @@ use rhio_core::settings::patterns::{is_pattern, matches};
 use rhio_core::wire::CloseCode;
 use rhio_net::connection::{CloseReason, Connection};
 use rhio_net::endpoint::NetworkError;
+use rhio_net::protocol::{Capabilities, OUTDATED_PEER};
 use rhio_net::stream::close;
 use rhio_router::ErrorCode;
 use tokio::time::{Instant, timeout};
@@ -255,6 +256,12 @@ fn reported(env: &Environment, status: &NodeStatus, peer: &Peer, author: bool) -
 }
 
 fn connection(env: &Environment, status: &NodeStatus, peer: &Peer, author: bool) -> CheckResult {
+    let cause = peer.code.as_deref().and_then(ErrorCode::find);
+    // A daemon that is yet to be upgraded still connects to such a peer.
+    let capabilities = peer.capabilities.as_ref().map(|all| all.iter().map(String::as_str).collect::<Capabilities>());
+    if cause == Some(ErrorCode::PeerTooOld) || capabilities.is_some_and(|all| all.is_outdated()) {
+        return outdated();
+    }
     if peer.connected {
         let way = if peer.direction == Some(Side::In) { "inbound" } else { "outbound" };
         let address = peer.remote_address.as_deref().unwrap_or("an unknown address");
@@ -262,7 +269,6 @@ fn connection(env: &Environment, status: &NodeStatus, peer: &Peer, author: bool)
         return CheckResult::ok(format!("the daemon is connected to {address} ({way}){trip}"));
     }
     let reason = peer.last_error.as_deref().unwrap_or("reason unknown");
-    let cause = peer.code.as_deref().and_then(ErrorCode::find);
     if let Some(cause @ (ErrorCode::RelayTls | ErrorCode::RelayProxy)) = cause
         && peer.wanted
         && (!peer.addresses.is_empty() || !is_reached_via_replica(peer, &status.subscriptions))
@@ -290,6 +296,10 @@ fn connection(env: &Environment, status: &NodeStatus, peer: &Peer, author: bool)
         return dialling(peer, cause, &status.public_key);
     }
     not_dialled(env, author, peer.addresses.is_empty())
+}
+
+fn outdated() -> CheckResult {
+    CheckResult::fail(OUTDATED_PEER, ErrorCode::PeerTooOld.remedy())
 }
 
 /// The result for a peer that the daemon dials although it has no subscription to it. A named one may depend on that.
@@ -347,7 +357,13 @@ async fn resolve(endpoints: &[NodeEndpoint]) -> (Vec<String>, Vec<String>) {
 
 async fn connected(env: &Environment, connection: &Connection, addresses: &str, took: Duration) -> CheckResult {
     // Making the connection took at least one round trip.
-    let closed = timeout(REFUSAL_WINDOW.max(took * 3).min(DIAL_TIMEOUT), connection.closed()).await;
+    let window = REFUSAL_WINDOW.max(took * 3).min(DIAL_TIMEOUT);
+    let (closed, _) =
+        tokio::join!(timeout(window, connection.closed()), timeout(window, connection.receive_capabilities()));
+    if connection.is_outdated() {
+        close(connection, CloseCode::Done);
+        return outdated();
+    }
     let Ok(reason) = closed else {
         close(connection, CloseCode::Done);
         let took = round_trip(took.as_secs_f64());

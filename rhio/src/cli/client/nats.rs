@@ -62,7 +62,7 @@ pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<Status
         }
         let reply = StatusReply::decode(from, &reply.payload)?;
         let Some(wanted) = wanted.filter(|wanted| !reply.is_of(*wanted)) else { return Ok(reply) };
-        // Older daemons and some NATS users lack the per-node subject, so the shared one comes first and is retried.
+        // Some NATS users lack the per-node subject, so the shared one comes first and is retried.
         let own_subject = node_subject(&wanted.to_string(), NatsOp::Status.name());
         if found.is_none()
             && let Ok(own) = call(client, &own_subject, Bytes::new(), REQUEST_TIMEOUT).await
@@ -194,7 +194,7 @@ pub(super) async fn command(config: &Config, request: &Request) -> Result<Outcom
             return over_shared_subject(&client, request).await;
         }
         CallError::NoResponders if is_running => format!(
-            "the daemon does not serve {subjects}; upgrade it, or allow its NATS user to subscribe to that subject and \
+            "the daemon does not serve {subjects}; allow its NATS user to subscribe to that subject and \
              restart it, or set api.token to use HTTP"
         ),
         CallError::NoResponders if config.ha_enabled => format!("no leader responds on {subject}; {IS_IT_RUNNING}"),

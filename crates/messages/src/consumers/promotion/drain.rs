@@ -38,9 +38,8 @@ impl Activity {
     fn of(cache: &RoundCache, only: Option<&str>) -> Self {
         let mut activity = Self::default();
         for stream in cache.streams() {
-            // If `only` names a single consumer to move, producers may keep running. But a source with rhio 0.4, which
-            // sends no `terms` (each consumer's last promotion), cannot count a growing backlog.
-            if only.is_none() || stream.terms.is_none() {
+            // If `only` names a single consumer to move, producers may keep running.
+            if only.is_none() {
                 activity.published.push(stream.last_published);
             }
             for consumer in stream.consumers.iter().filter(|it| only.is_none_or(|only| only == it.name)) {

@@ -1,7 +1,7 @@
 //! Compares a consumer's backlog at the source site with that of its paused local copy, for `rhio promote`.
 //!
 //! It scans the local stream from the copy's position, and compares a checksum of the messages' source sequences with the
-//! source's. If they differ, or the source sends none, a second scan has the source locate each message. The result (a
+//! source's. If they differ, or the source has not counted, a second scan has the source locate each message. The result (a
 //! *proof*) counts the messages that a promotion would skip or replay.
 
 use std::collections::HashMap;
@@ -107,12 +107,11 @@ async fn scan_by_identity(scanner: Scanner<'_>, comparisons: &mut [Comparison<'_
 async fn counted(
     destination: &Destination<'_>,
     stream: &DescribedStream,
-    SourceConsumer { consumer, site, .. }: &SourceConsumer,
+    SourceConsumer { consumer, .. }: &SourceConsumer,
     origin: BacklogSource,
     deadline: Instant,
 ) -> Result<Option<Backlog>> {
-    // rhio 0.4, which sends no term (the number of the consumer's last promotion), does not support the request.
-    if origin == BacklogSource::Reported || site.term.is_none() {
+    if origin == BacklogSource::Reported {
         return Ok(None);
     }
     match backlog::count(destination.cx, &destination.subscription.author, stream, consumer, deadline).await {

@@ -135,8 +135,6 @@ impl ConsumerCheck<'_> {
             "is still active at the source; run 'rhio demote NAME' there, or else pause it"
         } else if source.is_attached() {
             "is still active at the source, with a connected application; stop that application"
-        } else if source.is_bound.is_none() && config::target(&source.config).is_some() && !is_paused {
-            "is still active at the source, which is too old to report its application; pause the consumer there"
         } else {
             return None;
         };

@@ -58,7 +58,7 @@ pub(super) async fn pull(
         client::resume_pull::<ApplyError>(connection, applier.pull(), None, &replica.interrupted).await?;
     // A work-queue or interest source must learn of skipped messages before it gets an acknowledgement.
     if state.consumed {
-        Box::pin(skipped::notify(&cx.state, descriptor, &subscription.filter, connection, &mut acks)).await?;
+        Box::pin(skipped::notify(&cx.state, descriptor, &subscription.filter, &mut acks)).await?;
     }
     if let Some(head) = checkpoint.head {
         client::acknowledge::<ApplyError>(&mut acks, head).await?;

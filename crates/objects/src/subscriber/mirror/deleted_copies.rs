@@ -15,7 +15,7 @@ use rhio_core::object::ObjectKey;
 use rhio_core::objects::publisher::inventory::Inventory;
 use rhio_core::objects::subscriber::transfer_plan::SettledCopy;
 use rhio_core::objects::succession::SiteRole;
-use rhio_replication::services::{CallError, PeerRequestError, Service};
+use rhio_replication::services::Service;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::time::{Instant, sleep};
 use tracing::debug;
@@ -298,7 +298,6 @@ impl Pass<'_> {
             Ok(DeletesResponse::Later) => bail!("the author is active, behind, or holds them; see 'rhio status' there"),
             Ok(DeletesResponse::Failed) => bail!("the author fails to delete them; see 'rhio status' there"),
             Ok(DeletesResponse::NoMirror) => bail!("the author does not subscribe to this bucket with 'mirror'"),
-            Err(CallError::NoResponse(PeerRequestError::Unsupported)) => bail!("the author's release has no 'mirror'"),
             Err(error) => bail!("the author does not respond ({error})"),
         }
     }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use rhio_core::backoff::Backoff;
 use rhio_core::objects::succession::SiteRole;
-use rhio_replication::services::{CallError, PeerRequestError, Service};
+use rhio_replication::services::Service;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::time::{Instant, sleep};
 
-use crate::subscription::mirror::{CatalogCut, DeleteStatus, DeleteStatusRequest, HoldTimer, NO_DELETE_STATUS};
+use crate::subscription::mirror::{CatalogCut, DeleteStatus, DeleteStatusRequest, HoldTimer};
 use crate::writer::destination::Destination;
 
 const NOTICE: &str = "own deletes";
@@ -45,15 +45,12 @@ async fn await_applied(destination: &Destination, cut: CatalogCut) -> bool {
     let mut hold = HoldTimer::default();
     let mut delays = BACKOFF.start();
     while catalog_end(destination).is_some_and(|end| end.log == cut.log) {
-        let mut once_overdue = |problem: &str| {
-            (pending_since.get_or_insert_with(Instant::now).elapsed() >= NOTICE_DELAY).then(|| problem.to_owned())
-        };
         let notice = match DeleteStatus::call(&cx.replication, &subscription.author, &request).await {
             Ok(response) => {
                 let Some(problem) = response.problem() else { return true };
-                hold.observe(&response, Instant::now()).or(once_overdue(problem))
+                let is_overdue = pending_since.get_or_insert_with(Instant::now).elapsed() >= NOTICE_DELAY;
+                hold.observe(&response, Instant::now()).or_else(|| is_overdue.then(|| problem.to_owned()))
             }
-            Err(CallError::NoResponse(PeerRequestError::Unsupported)) => once_overdue(NO_DELETE_STATUS),
             // The subscription itself reports an author that does not respond.
             Err(_) => None,
         };

@@ -604,9 +604,6 @@ error_codes! {
         "A copy waits because one of its owners is unreachable.",
         "start that member, and check its entry in 'nodes'; if it is gone for good, remove it from 'shard.among' on all \
          members";
-    ShardTooOld: "shard-member-too-old" =>
-        "A copy waits because one of its owners runs a release without shards.",
-        "upgrade that member, or remove it from 'shard.among'";
     ShardDiffers: "shard-config-differs" =>
         "A copy waits because one of its owners does not own it under its own configuration.",
         "give all members the same 'shard' and 'prefix'; the handover continues automatically";

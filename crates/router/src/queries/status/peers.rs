@@ -9,6 +9,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::peers::advertisement::Advertisement;
 use rhio_net::links::discovered::Origin;
 use rhio_net::links::report::PeerReport;
+use rhio_net::protocol::PROTOCOL_VERSION;
 use rhio_replication::clock_skew;
 use rhio_replication::context::Context;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
@@ -45,7 +46,8 @@ fn peer(cx: &Context, report: PeerReport, joined: &BTreeSet<PublicKey>, holds: V
         None => ErrorCode::NotConnected,
     };
     let code = live.is_none().then(|| {
-        let relay_fault = cx.relay_fault().filter(|_| error_code != ErrorCode::PeerRefusesConnection);
+        let was_reached = matches!(error_code, ErrorCode::PeerRefusesConnection | ErrorCode::PeerTooOld);
+        let relay_fault = cx.relay_fault().filter(|_| !was_reached);
         relay_fault.map_or(error_code, |failure| failure.kind.into()).code().to_owned()
     });
     let capabilities = live.as_ref().and_then(|live| live.capabilities.as_ref());
@@ -62,7 +64,7 @@ fn peer(cx: &Context, report: PeerReport, joined: &BTreeSet<PublicKey>, holds: V
         dialling: report.is_dialled && live.is_none(),
         direction: live.as_ref().map(|live| if live.dialled { model::Side::Out } else { model::Side::In }),
         connected_since: live.as_ref().map(|live| rfc3339(live.since)),
-        protocol_version: live.as_ref().map(|live| live.version.number()),
+        protocol_version: live.as_ref().map(|_| PROTOCOL_VERSION),
         capabilities: capabilities.map(|capabilities| capabilities.names().map(str::to_owned).collect()),
         path: live.as_ref().map(|live| if live.is_relayed { model::Way::Relayed } else { model::Way::Direct }),
         loss: live.as_ref().and_then(|live| live.loss),

@@ -22,7 +22,7 @@ const withNames = (message) => message.replace(/\b[0-9a-f]{10}(?:[0-9a-f]{54})?\
 
 // ---- Faults. Each is shown once, under the verdict; the rows that it affects show only their state.
 
-const LINK_ERRORS = ["peer-not-connected", "peer-no-address", "peer-refuses-us", "peer-connection-lost"];
+const LINK_ERRORS = ["peer-not-connected", "peer-no-address", "peer-refuses-us", "peer-too-old", "peer-connection-lost"];
 const isAway = (peer) => peer.wanted && !peer.connected;
 const isListed = (message) => status.health.problems.some((problem) => problem.problem === message);
 

@@ -7,7 +7,7 @@ use rhio_blobs::bucket::s3::gateway::{Code, REGION, S3Error};
 use rhio_core::id::PublicKey;
 use tracing::debug;
 
-pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
+const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
 pub const HOST_ID: HeaderName = HeaderName::from_static("x-amz-id-2");
 const BUCKET_REGION: HeaderName = HeaderName::from_static("x-amz-bucket-region");
 

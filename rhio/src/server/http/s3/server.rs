@@ -18,7 +18,7 @@ use rhio_config::{GatewayBucket, S3Gateway};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::response::{HOST_ID, REQUEST_ID, finish, from_router, host_id, unavailable, xml};
+use super::response::{HOST_ID, finish, from_router, host_id, unavailable, xml};
 use super::{listing, object};
 use crate::server::access::Access;
 use crate::server::command;
@@ -151,13 +151,7 @@ impl Server {
         let uri = format!("{FORWARDED_PREFIX}{}?{query}", parts.uri.path());
         let mut forwarded = parts.clone();
         forwarded.uri = uri.parse().map_err(|_| S3Error::new(Code::InvalidUri, "the URI is invalid"))?;
-        match Box::pin(forwarding.download(&forwarded)).await.map_err(from_router)? {
-            // An older leader responds with 404, which a client would take for a missing object.
-            Some(response) if !response.headers().contains_key(REQUEST_ID) => {
-                Err(unavailable("the leader has no S3 gateway; upgrade it"))
-            }
-            response => Ok(response),
-        }
+        Box::pin(forwarding.download(&forwarded)).await.map_err(from_router)
     }
 }
 
