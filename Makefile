@@ -46,7 +46,7 @@ test-tutorial: ## Runs the commands of docs/tutorial.md and checks their output 
 	@scripts/tutorial "$(or $(BINARIES),$(or $(CARGO_TARGET_DIR),target)/debug)"
 
 .PHONY: test-relays
-test-relays: ## Tests nodes at iroh's relay and at released relays (needs root); part of test-release
+test-relays: ## Tests nodes at iroh's relay and at a 0.6 relay (needs root); part of test-release
 	@scripts/test relays
 
 .PHONY: test-kubernetes
@@ -54,16 +54,16 @@ test-kubernetes: ## Tests the chart and failover on real pods (ARGS: pytest's); 
 	@dev/kubernetes/run test $(ARGS)
 
 .PHONY: test-compat
-test-compat: ## Runs only the tests beside released versions, and cargo-semver-checks; part of test-release
+test-compat: ## Runs only the tests beside 0.6, and cargo-semver-checks; part of test-release
 	@scripts/test compat
 
 .PHONY: state-fixtures
-state-fixtures: servers ## Records dev/e2e/fixtures/state again with the released versions
+state-fixtures: servers ## Records the state fixtures of 0.6 again; an older release's need an older checkout
 	@scripts/released
 	@scripts/servers versitygw
 	@scripts/nextest list --workspace --list-type binaries-only >/dev/null
-	@rm -rf dev/e2e/fixtures/state
-	@RHIO_TEST_WRITE_FIXTURES="$(CURDIR)/dev/e2e/fixtures/state" scripts/loopback scripts/nextest run --workspace --profile compat --run-ignored only -E 'test(/^compat::fixtures::/)'
+	@rm -rf dev/e2e/fixtures/state/c9770d0b
+	@RHIO_TEST_WRITE_FIXTURES="$(CURDIR)/dev/e2e/fixtures/state" scripts/nextest run --workspace --profile compat --run-ignored only -E 'test(/^compat::fixtures::/)'
 
 # T is a part of the name, such as T=random or T=power_cut::readers. EXTRA=1 (or MINIO=1) installs MinIO and versitygw first.
 .PHONY: test-one

@@ -12,6 +12,7 @@ use p2panda_core::SigningKey;
 use parking_lot::Mutex;
 use rhio_blobs::bucket::folder::FolderRoot;
 use rhio_blobs::bucket::{Bucket, Condition, Content, Labels};
+use rhio_blobs::chunks;
 use rhio_blobs::hashing::Hasher;
 use rhio_blobs::outboard::OutboardStore;
 use rhio_blobs::serve::{BlobLocation, BlobRequest, read_request, respond};
@@ -25,9 +26,10 @@ use rhio_core::log::record::Position;
 use rhio_core::log::total::Total;
 use rhio_core::object::{Attributes, ObjectKey};
 use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, RetainedRange, SignedGrant};
-use rhio_core::wire::{Batch, Frame, LogState, Pull};
+use rhio_core::wire::{Batch, CloseCode, Frame, LogState, Pull};
 use rhio_net::connection::Connection;
-use rhio_net::protocol::content;
+use rhio_net::priority::Priority;
+use rhio_net::protocol::{content, resume};
 use rhio_net::stream::{FrameReader, FrameWriter};
 use tempfile::TempDir;
 
@@ -205,13 +207,29 @@ pub struct Author {
     answer: Mutex<Answer>,
     blobs: HashMap<BlobHash, (Blob, Manner)>,
     honest: AtomicBool,
+    /// Each `Manner` cuts its response into chunks itself.
+    has_own_chunks: bool,
     asked: Mutex<Vec<(BlobHash, Range<u64>)>>,
 }
 
 impl Author {
     pub fn new(answer: Answer, blobs: Vec<(Blob, Manner)>) -> Arc<Self> {
-        let blobs = blobs.into_iter().map(|(blob, manner)| (blob.hash, (blob, manner))).collect();
-        Arc::new(Self { answer: Mutex::new(answer), blobs, honest: AtomicBool::new(false), asked: Mutex::default() })
+        Arc::new(Self::with_raw_chunks(answer, blobs))
+    }
+
+    /// Like [`Self::new`], but each `Manner` returns the [`chunks`] of its response.
+    pub fn with_own_chunks(answer: Answer, blobs: Vec<(Blob, Manner)>) -> Arc<Self> {
+        Arc::new(Self { has_own_chunks: true, ..Self::with_raw_chunks(answer, blobs) })
+    }
+
+    fn with_raw_chunks(answer: Answer, blobs: Vec<(Blob, Manner)>) -> Self {
+        Self {
+            answer: Mutex::new(answer),
+            blobs: blobs.into_iter().map(|(blob, manner)| (blob.hash, (blob, manner))).collect(),
+            honest: AtomicBool::new(false),
+            has_own_chunks: false,
+            asked: Mutex::default(),
+        }
     }
 
     /// Sets the responses to later requests.
@@ -241,6 +259,17 @@ impl Author {
 
     async fn serve_stream(&self, send: SendStream, recv: RecvStream) {
         let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(recv));
+        if let Ok(Some(priority)) = reader.optional_extension(content::ZSTD_REQUEST, content::PAYLOAD_LEN).await {
+            if content::decode(&priority) == Ok(Priority::User) {
+                let _ = writer.send_extension(content::STATUS, &content::READY).await;
+            }
+            if let (Ok(send), Ok(recv)) = (writer.into_stream(), reader.into_stream()) {
+                self.serve_blob(send, recv).await;
+            }
+            return;
+        }
+        // A pull that follows an interrupted one starts with this frame.
+        let _ = reader.optional_extension(resume::REQUEST, resume::REQUEST_LEN).await;
         match reader.next().await {
             Ok(Some(frame @ (Frame::Watch(_) | Frame::Seek { .. } | Frame::Pull(_)))) => {
                 let answer = {
@@ -256,17 +285,7 @@ impl Author {
                 // The stream stays open until the other side is gone.
                 while let Ok(Some(_)) = reader.next().await {}
             }
-            Ok(Some(Frame::Blob)) => {
-                if let (Ok(send), Ok(recv)) = (writer.into_stream(), reader.into_stream()) {
-                    self.serve_blob(send, recv).await;
-                }
-            }
-            // Only if the test has advertised the capability. Its `Manner` then makes the chunks.
-            Err(_) if reader.next_extension(content::ZSTD_REQUEST, content::PAYLOAD_LEN).await.is_ok() => {
-                if let (Ok(send), Ok(recv)) = (writer.into_stream(), reader.into_stream()) {
-                    self.serve_blob(send, recv).await;
-                }
-            }
+            Err(_) => writer.reset(CloseCode::Unavailable),
             _ => {}
         }
     }
@@ -280,6 +299,10 @@ impl Author {
         self.asked.lock().push((request.hash, range.clone()));
         let mut response = blob.response(&request).await;
         let then = if self.honest.load(Ordering::SeqCst) { Then::End } else { manner(range, &mut response) };
+        if !self.has_own_chunks {
+            let raw_chunk = |bytes: &[u8]| [&chunks::header(bytes.len(), 0), bytes].concat();
+            response = response.chunks(chunks::MAX_LEN).flat_map(raw_chunk).collect();
+        }
         if send.write_all(&response).await.is_err() {
             return;
         }

@@ -5,11 +5,11 @@
 use testkit::{Cluster, LogEvent, Rhio};
 
 const DEPARTURES: [LogEvent<'static>; 5] = [
-    LogEvent::code("peer_connect_failed").or_released("can't reach node"),
-    LogEvent::code("peer-not-connected").or_released("not connected to"),
+    LogEvent::code("peer_connect_failed"),
+    LogEvent::code("peer-not-connected"),
     LogEvent::code("peer-no-address"),
-    LogEvent::subscription().text("has no newer").or_released("has no more of them than there are here"),
-    LogEvent::subscription().text("is falling behind the author").or_released("does not keep up with the author"),
+    LogEvent::subscription().text("has no newer"),
+    LogEvent::subscription().text("is falling behind the author"),
 ];
 
 /// The codes of a subscription that makes no progress.
@@ -28,10 +28,7 @@ pub fn expect_restarts(cluster: &mut Cluster) {
 fn expect_restarts_at(rhio: &mut Rhio) {
     rhio.allow_events(DEPARTURES);
     rhio.allow_events(["author-publishes-nothing", "held-by-nobody", "peer-connection-lost", "source-unavailable"]);
-    // The oldest releases log no codes, so their entries' warnings cannot be told apart.
-    rhio.allow_events(
-        ["subscription to '", "publication of '"].map(|text| LogEvent::code("peer-unavailable").or_released(text)),
-    );
+    rhio.allow_event("peer-unavailable");
 }
 
 /// Allows the events that a node logs while NATS is down, frozen or cut off, at its own site or its author's.
@@ -43,10 +40,10 @@ pub fn expect_nats_outage(cluster: &mut Cluster) {
 pub fn expect_nats_outage_at(rhio: &mut Rhio) {
     expect_restarts_at(rhio);
     rhio.allow_events([
-        LogEvent::code("nats_connect_failed").or_released("no connection to NATS"),
-        LogEvent::code("nats_disconnected").or_released("lost the connection to NATS"),
-        LogEvent::code("nats_server_error").or_released("NATS says"),
-        LogEvent::code("nats-unreachable").or_released("cannot be reached"),
+        LogEvent::code("nats_connect_failed"),
+        LogEvent::code("nats_disconnected"),
+        LogEvent::code("nats_server_error"),
+        LogEvent::code("nats-unreachable"),
         LogEvent::containing("cannot connect to NATS at"),
         LogEvent::containing("lost the connection to the destination NATS server"),
         LogEvent::containing("did not acknowledge a message"),

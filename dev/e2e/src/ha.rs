@@ -1,7 +1,6 @@
 //! Sites with several replicas, and the faults that hit them.
 
 use std::ops::{Deref, DerefMut};
-use std::path::Path;
 use std::time::Duration;
 
 use testkit::checker::Running;
@@ -237,15 +236,11 @@ pub async fn assert_replicated(load: Running, source: &Cluster, destination: &Cl
     source.check("S", ">", destination, "S").await.until_clean(FAILOVER).await.assert_clean();
 }
 
-/// Runs an author and a subscriber without `ha`, optionally from another executable. Under load, starts a replica beside each, and
-/// asserts that it takes over only when the old process has stopped.
-pub async fn upgrade_to_replicas(pair: (Cluster, Cluster), binary: Option<&Path>) {
+/// Runs an author and a subscriber without `ha`. Under load, starts a replica beside each, and asserts that it takes
+/// over only when the old process has stopped.
+pub async fn upgrade_to_replicas(pair: (Cluster, Cluster)) {
     let (mut a, mut b) = sites(pair, 1).await;
-    let [mut old_a, mut old_b] = [&a, &b].map(|site| {
-        let builder = site.rhio.replica(&format!("old-{}", site.rhio.name()));
-        // Releases without a lease log no codes.
-        binary.into_iter().fold(builder, |builder, path| builder.binary(path).allow_any_log()).build()
-    });
+    let [mut old_a, mut old_b] = [&a, &b].map(|site| site.rhio.replica(&format!("old-{}", site.rhio.name())).build());
     let nodes = [(&a, &old_a), (&b, &old_b)].map(|(site, old)| Node {
         public_key: old.public_key(),
         endpoints: vec![old.endpoint(), site.replicas[0].endpoint()],

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use p2panda_core::SigningKey;
 use rhio_config::NodeEndpoint;
+use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
 use rhio_core::log::body::Body;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
@@ -14,8 +15,8 @@ use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState, Pull, Want, encode_batch};
 use rhio_net::connection::{CloseReason, Connection};
 use rhio_net::endpoint::Network;
-use rhio_net::protocol::Version;
-use rhio_net::stream::{self, FrameReader, FrameWriter};
+use rhio_net::protocol::resume;
+use rhio_net::stream::{self, FrameReader, FrameWriter, StreamError};
 use testkit::{Cluster, Node, eventually};
 use tokio::sync::mpsc;
 
@@ -29,16 +30,10 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// A peer on a cluster's network.
+    /// A peer on a cluster's network. It sends capabilities only when a test does.
     pub async fn beside(cluster: &Cluster) -> Self {
-        Self::up_to(Version::LATEST, cluster).await
-    }
-
-    /// A peer that offers no protocol version after `latest`. On any version it sends capabilities only when a test
-    /// does.
-    pub async fn up_to(latest: Version, cluster: &Cluster) -> Self {
         let key = SigningKey::generate();
-        let bound = Network::bind_with_max_version(&key, &cluster.rhio.config.network_id, 0, latest).await;
+        let bound = Network::bind(&key, &cluster.rhio.config.network_id, 0).await;
         let (network, incoming) = bound.expect("a free port");
         Self { key, network, incoming }
     }
@@ -75,16 +70,23 @@ pub async fn closed_with(connection: &Connection) -> CloseCode {
     }
 }
 
-/// Waits for the next request stream, and returns it with its first frame. Gossip streams are ignored.
+/// Waits for the next request stream, and returns it with its first frame. Gossip and extensions are unavailable.
 pub async fn next_request(connection: &Connection) -> Option<(FrameWriter, FrameReader, Frame)> {
     loop {
         let (send, recv) = connection.accept_bi().await.ok()?;
         let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(recv));
-        match reader.next().await.ok()? {
+        // A pull that follows an interrupted one starts with this frame.
+        let _ = reader.optional_extension(resume::REQUEST, resume::REQUEST_LEN).await;
+        match reader.next().await {
             // A path probe.
-            None => {}
-            Some(Frame::Hello { .. }) => writer.reset(CloseCode::Unavailable),
-            Some(frame) => return Some((writer, reader, frame)),
+            Ok(None) => {}
+            Ok(Some(Frame::Hello { .. })) | Err(StreamError::Invalid(DecodeError::UnknownKind(_))) => {
+                writer.reset(CloseCode::Unavailable);
+            }
+            Ok(Some(frame)) => return Some((writer, reader, frame)),
+            // The node has withdrawn this request.
+            Err(StreamError::Closed(_)) => {}
+            Err(_) => return None,
         }
     }
 }

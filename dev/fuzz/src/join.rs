@@ -7,8 +7,6 @@ use rhio_core::settings::net::NodeEndpoint;
 use rhio_net::protocol::join::{MAX_FRAME_LEN, Proof, Verdict, is_request};
 use rhio_net::protocol::token::Token;
 
-use crate::protocol::with_fields;
-
 const PREFIX: &str = "rhio1_";
 
 fn example() -> Token {
@@ -56,6 +54,5 @@ pub fn frame(input: &[u8]) {
 }
 
 pub fn frames() -> Vec<Vec<u8>> {
-    let plain = [example().proof().encode(), Verdict::Accepted.encode(), Verdict::Conflict.encode()];
-    plain.iter().flat_map(|frame| [frame.to_vec(), with_fields(frame).to_vec()]).collect()
+    [example().proof().encode(), Verdict::Accepted.encode(), Verdict::Conflict.encode()].map(Vec::from).into()
 }

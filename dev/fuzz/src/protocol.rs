@@ -1,10 +1,8 @@
-//! Frames of every protocol version: version 1 reads exactly what rhio-core reads, version 2 reads the same frame with or
-//! without optional fields, capabilities stay bounded and printable, and extension frames stay bounded.
+//! Frames of the peer protocol: capabilities stay bounded and printable, and extension frames stay bounded.
 
 use bytes::Bytes;
-use rhio_core::codec::DecodeError;
-use rhio_core::wire::{Frame, FrameHeader, HEADER_LEN};
-use rhio_net::protocol::{Capabilities, Header, Version, content, exists, extension, resume, skipped, source_stream};
+use rhio_core::wire::HEADER_LEN;
+use rhio_net::protocol::{Capabilities, content, exists, extension, resume, skipped, source_stream};
 
 use crate::{decode, seeds};
 
@@ -13,31 +11,22 @@ pub fn run(input: &[u8]) {
     capabilities(Bytes::copy_from_slice(input));
     extension_frame(Bytes::copy_from_slice(input));
     let Some((header, payload)) = input.split_first_chunk::<HEADER_LEN>() else { return };
-    assert_eq!(Header::decode(*header, Version::V1).err(), FrameHeader::decode(*header).err());
 
     // Under a header that fits, so that a change of the length is no dead end.
     let bytes = frame(header[0], header[1], payload);
     capabilities(bytes.clone());
-    extension_frame(bytes.clone());
-    let plain = split(&bytes, |header, payload| Frame::decode(FrameHeader::decode(header)?, payload));
-    assert_eq!(read(&bytes, Version::V1), plain);
-    let extended = read(&bytes, Version::V2);
-    if plain.is_ok() {
-        assert_eq!(extended, plain);
-        assert_eq!(read(&with_fields(&bytes), Version::V2), plain);
-    }
+    extension_frame(bytes);
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {
-    let mut plain = seeds::frames();
-    plain.push(frame(rhio_core::wire::VERSION, 17, b"\x04warp\x03\x1b[H\x0ateleport-2").to_vec());
-    plain.push(extension::encode(content::REQUEST, &[2]).to_vec());
-    plain.push(extension::encode(skipped::NOTICE, &[1; skipped::LEN]).to_vec());
-    plain.push(extension::encode(source_stream::REQUEST, b"orders").to_vec());
-    plain.push(extension::encode(resume::REQUEST, &[1; resume::REQUEST_LEN]).to_vec());
-    plain.push(extension::encode(exists::REQUEST, b"\0\x03out\0\x03a/b\0\0\0\0\0\0\0\x07").to_vec());
-    let extended: Vec<_> = plain.iter().map(|bytes| with_fields(bytes).to_vec()).collect();
-    [plain, extended].concat()
+    let mut frames = seeds::frames();
+    frames.push(frame(rhio_core::wire::VERSION, 17, b"\x04warp\x03\x1b[H\x0ateleport-2").to_vec());
+    frames.push(extension::encode(content::REQUEST, &[2]).to_vec());
+    frames.push(extension::encode(skipped::NOTICE, &[1; skipped::LEN]).to_vec());
+    frames.push(extension::encode(source_stream::REQUEST, b"orders").to_vec());
+    frames.push(extension::encode(resume::REQUEST, &[1; resume::REQUEST_LEN]).to_vec());
+    frames.push(extension::encode(exists::REQUEST, b"\0\x03out\0\x03a/b\0\0\0\0\0\0\0\x07").to_vec());
+    frames
 }
 
 fn capabilities(bytes: Bytes) {
@@ -46,7 +35,6 @@ fn capabilities(bytes: Bytes) {
     assert!(capabilities.names().all(|name| name.bytes().all(|byte| byte.is_ascii_graphic())));
     let encoded = capabilities.encode();
     assert!(encoded.len() <= Capabilities::MAX_FRAME_LEN);
-    assert_eq!(Capabilities::decode(with_fields(&encoded)).as_ref(), Ok(&capabilities));
     assert_eq!(Capabilities::decode(encoded), Ok(capabilities));
 }
 
@@ -55,10 +43,7 @@ fn extension_frame(bytes: Bytes) {
     let Some(kind) = bytes.first_chunk().and_then(|header| extension::kind(*header)) else { return };
     let Ok(payload) = extension::decode(kind, MAX_LEN, bytes.clone()) else { return };
     assert!(payload.len() <= MAX_LEN && bytes.len() <= extension::max_frame_len(MAX_LEN) && bytes.ends_with(&payload));
-    assert_eq!(
-        extension::decode(kind, MAX_LEN, with_fields(&extension::encode(kind, &payload))).as_ref(),
-        Ok(&payload)
-    );
+    assert_eq!(extension::decode(kind, MAX_LEN, extension::encode(kind, &payload)).as_ref(), Ok(&payload));
     if let Ok(through) = skipped::decode(payload.clone()) {
         assert!(payload.starts_with(&skipped::encode(through)));
     }
@@ -76,19 +61,6 @@ fn extension_frame(bytes: Bytes) {
     }
 }
 
-fn read(bytes: &Bytes, version: Version) -> Result<Frame, DecodeError> {
-    split(bytes, |header, payload| Header::decode(header, version)?.frame(payload))
-}
-
-fn split<T>(bytes: &Bytes, read: impl FnOnce([u8; HEADER_LEN], Bytes) -> T) -> T {
-    read(*bytes.first_chunk().expect("a header"), bytes.slice(HEADER_LEN..))
-}
-
 fn frame(format: u8, kind: u8, payload: &[u8]) -> Bytes {
     [&[format, kind][..], &(payload.len() as u32).to_be_bytes(), payload].concat().into()
-}
-
-pub fn with_fields(plain: &[u8]) -> Bytes {
-    let fields = [0, 10, 0, 1, 0, 2, 7, 7, 0, 2, 0, 0];
-    frame(plain[0], plain[1] | 0x40, &[&fields[..], &plain[HEADER_LEN..]].concat())
 }

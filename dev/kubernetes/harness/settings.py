@@ -6,7 +6,7 @@ from dataclasses import asdict, dataclass, fields
 from kubelab.commands import Failure
 
 PREFIX = "RHIO_TEST_KUBE_"
-RELEASED_COMMIT = "1b73891"
+RELEASED_COMMIT = "c9770d0b"
 # Every namespace has this label, with the run's ID as its value.
 RUN_LABEL = "rhio-test-run"
 

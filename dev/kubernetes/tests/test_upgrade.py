@@ -18,8 +18,6 @@ def released_chart(cluster, tmp_path):
 
 
 def released_pair(cluster, chart):
-    """The released version has no invites, so the sites are linked by their configuration."""
-
     def install(side):
         site = Site(cluster, side)
         site.release.deploy({"image": image_values(cluster.settings.released_image)}, chart=chart)

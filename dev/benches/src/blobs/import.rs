@@ -69,7 +69,7 @@ pub async fn run(
     let entry = PublishBucket { bucket: bucket.clone(), allow: None };
     rhio.rewrite_config(|config| config.publish_buckets.push(entry));
     rhio.try_start().await?;
-    rhio.wait_for_event(LogEvent::code("catalog_complete").or_released("the catalog is complete"), time_for(0)).await;
+    rhio.wait_for_event(LogEvent::code("catalog_complete"), time_for(0)).await;
     let client = nats.client().await;
     settle().await;
     quiet(options.wait()).await;

@@ -100,9 +100,7 @@ impl Nodes {
     /// Publishes A's bucket, and waits until its catalog lists every object.
     pub async fn prepare(&mut self) -> anyhow::Result<()> {
         daemons::activate(&mut self.of_a).await?;
-        self.of_a
-            .wait_for_event(LogEvent::code("catalog_complete").or_released("the catalog is complete"), KNOWN_WITHIN)
-            .await;
+        self.of_a.wait_for_event(LogEvent::code("catalog_complete"), KNOWN_WITHIN).await;
         Ok(())
     }
 

@@ -46,10 +46,7 @@ pub async fn run(servers: &mut Servers, source: &Source, turn: usize, report: &m
     nodes.start().await?;
     let arrived = nodes.arrived(source.len(), time_for(source.bytes)).await?;
     let total = at_b.to_server();
-    let line = nodes
-        .of_b
-        .wait_for_event(LogEvent::code("upload_resumed").or_released("goes on with an upload"), Duration::from_secs(5))
-        .await;
+    let line = nodes.of_b.wait_for_event(LogEvent::code("upload_resumed"), Duration::from_secs(5)).await;
     let Some(there) = number(&line.raw, "there") else { bail!("no number of bytes in {}", line.raw) };
     servers.check(source, &bucket).await.context("after the crash")?;
     let again = |bytes: u64| bytes.saturating_sub(source.bytes) as f64 / MIB;

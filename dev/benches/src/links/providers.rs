@@ -116,11 +116,7 @@ async fn measure(
         replicas.push(replica);
     }
     author.cluster.rhio.try_start().await?;
-    author
-        .cluster
-        .rhio
-        .wait_for_event(LogEvent::code("catalog_complete").or_released("the catalog is complete"), KNOWN_WITHIN)
-        .await;
+    author.cluster.rhio.wait_for_event(LogEvent::code("catalog_complete"), KNOWN_WITHIN).await;
     for replica in &mut replicas {
         replica.cluster.rhio.try_start().await?;
         replica.filled(bytes, KNOWN_WITHIN).await?;

@@ -56,7 +56,6 @@ impl SentStore {
                 Some(Broken::IgnoreSkips | Broken::TrustPosition) => Position::default(),
                 _ => cx.with(|w| w.sites[reader].skipped()),
             },
-            trusted_from: None,
             sent: stored.into_values().map(|(_, sent)| Arc::new(sent)).collect(),
         };
         let mut store = Self { nats: nats.clone(), wanted, subject, seq, current, template };

@@ -88,17 +88,15 @@ impl RhioBuilder {
         }
     }
 
-    /// Runs this executable instead of [`find_rhio`]'s. Released versions have no `bind_address`, so it listens on all
-    /// addresses, and belongs in a network namespace. They have no `api.require_token` either: see [`open_api`](Self::open_api).
+    /// Runs this executable instead of [`find_rhio`]'s. Its API has that program's default: see [`open_api`](Self::open_api).
     pub fn binary(mut self, path: impl AsRef<Path>) -> Self {
-        self.env.remove(BIND_ADDRESS);
         self.binary = Some(path.as_ref().to_path_buf());
         self.debug_binary = None;
         self.is_api_open = false;
         self
     }
 
-    /// Opens the API of a [`binary`](Self::binary) that knows `api.require_token`.
+    /// Opens the API of a [`binary`](Self::binary).
     pub fn open_api(mut self) -> Self {
         self.is_api_open = true;
         self

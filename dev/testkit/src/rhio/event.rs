@@ -9,7 +9,6 @@ pub struct LogEvent<'a> {
     /// A field without a value only has to be present.
     fields: [Option<(&'a str, Option<&'a str>)>; 4],
     text: &'a str,
-    released_text: Option<&'a str>,
 }
 
 impl<'a> LogEvent<'a> {
@@ -20,7 +19,7 @@ impl<'a> LogEvent<'a> {
 
     /// Lines of any code that contain this text, in the message or in a field.
     pub const fn containing(text: &'a str) -> Self {
-        Self { code: None, fields: [None; 4], text, released_text: None }
+        Self { code: None, fields: [None; 4], text }
     }
 
     /// Every event of a subscription.
@@ -59,11 +58,6 @@ impl<'a> LogEvent<'a> {
         self.require(name, None)
     }
 
-    /// Also lines without a code that contain this text: released binaries log no codes.
-    pub const fn or_released(self, text: &'a str) -> Self {
-        Self { released_text: Some(text), ..self }
-    }
-
     const fn require(mut self, name: &'a str, value: Option<&'a str>) -> Self {
         let mut free = 0;
         while self.fields[free].is_some() {
@@ -76,9 +70,6 @@ impl<'a> LogEvent<'a> {
     /// Whether it selects this line.
     pub fn matches(&self, line: &LogLine) -> bool {
         let contains = |text: &str| line.raw.contains(text) || line.message.contains(text);
-        if line.code().is_empty() && self.released_text.is_some_and(contains) {
-            return true;
-        }
         let has = |&(name, wanted): &(&str, Option<&str>)| {
             line.field(name).is_some_and(|value| wanted.is_none_or(|wanted| value.as_str() == Some(wanted)))
         };
@@ -104,12 +95,5 @@ mod tests {
         for other in [LogEvent::code("peer"), event.has("key"), event.field("peer", "a"), event.text("fast")] {
             assert!(!other.matches(&line), "{other:?}");
         }
-    }
-
-    #[test]
-    fn released_text_matches_only_lines_without_a_code() {
-        let event = LogEvent::code("peer_slow").or_released("slow");
-        assert!(event.matches(&LogLine::parse(r#"{"level":"WARN","message":"slow"}"#)));
-        assert!(!event.matches(&LogLine::parse(r#"{"level":"WARN","message":"slow","code":"disk_slow"}"#)));
     }
 }

@@ -1,12 +1,12 @@
-//! Rollbacks of a subscriber whose bucket checkpoint has records that 0.4 does not know.
+//! Rollbacks of a subscriber whose bucket checkpoint has records of lost and outdated copies.
 
 use common::buckets::{Kind, delete, get, keys, put, wait_for_keys, wait_for_object};
 use common::{SOON, delete_stream, expect_restarts, finish, records, start};
 use rhio_core::log::catalog::progress::Progress;
 use testkit::{Cluster, eventually};
 
-use crate::compat::versions::Version::{self, Current};
-use crate::compat::versions::{cluster, switch, with_release};
+use crate::compat::versions::Version::{Current, V0_6};
+use crate::compat::versions::{cluster, switch};
 
 /// The first numbers of outdated copies and of groups with lost copies.
 const OUTDATED: u64 = 1 << 62;
@@ -49,7 +49,7 @@ async fn replace(a: &Cluster, b: &Cluster, [old, new]: [&str; 2], others: &[&str
 }
 
 /// `is_partial`: the subscriber stores only what is pinned.
-async fn roll_back_with_records(old: Version, is_partial: bool) {
+async fn roll_back_with_records(is_partial: bool) {
     let (mut a, mut b) = tokio::join!(cluster("a", Kind::Folder, Current), cluster("b", Kind::Folder, Current));
     testkit::link(&mut a, &mut b);
     tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"));
@@ -100,12 +100,10 @@ async fn roll_back_with_records(old: Version, is_partial: bool) {
     assert_eq!(b.rhio.terminate().await.code(), Some(0));
     assert_eq!(recorded(&b).await, wanted, "the checkpoint that the release loads");
 
-    switch(&mut b, old).await;
+    switch(&mut b, V0_6).await;
     replace(&a, &b, ["p/1", "p/2"], &["p/hidden/kept", "p/kept", "u/changed"]).await;
     std::fs::remove_file(&folder).unwrap();
     std::fs::rename(&moved, &folder).unwrap();
-    // 0.4 ignores the record, so it takes a resync to find the loss again.
-    b.rhio.cli_ok(&["resync", "inbox"]).await;
     replace(&a, &b, ["p/2", "p/3"], &all[1..]).await;
     let copy = if is_partial { "u/changed" } else { "second version" };
     assert_eq!(get(&b, "inbox", "u/changed").await.unwrap(), copy.as_bytes());
@@ -121,23 +119,14 @@ async fn roll_back_with_records(old: Version, is_partial: bool) {
     finish(a, b).await;
 }
 
-async fn a_full_replica_rolls_back_with_a_lost_copy(old: Version) {
-    roll_back_with_records(old, false).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn a_full_replica_rolls_back_with_a_lost_copy() {
+    roll_back_with_records(false).await;
 }
 
-async fn a_partial_replica_rolls_back_with_a_lost_and_an_outdated_copy(old: Version) {
-    roll_back_with_records(old, true).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn a_partial_replica_rolls_back_with_a_lost_and_an_outdated_copy() {
+    roll_back_with_records(true).await;
 }
-
-with_release!(
-    v0_4,
-    V0_4,
-    a_full_replica_rolls_back_with_a_lost_copy,
-    a_partial_replica_rolls_back_with_a_lost_and_an_outdated_copy
-);
-with_release!(
-    v0_5,
-    V0_5,
-    a_full_replica_rolls_back_with_a_lost_copy,
-    a_partial_replica_rolls_back_with_a_lost_and_an_outdated_copy
-);

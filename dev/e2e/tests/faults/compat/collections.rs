@@ -1,4 +1,4 @@
-//! Collections with a member that runs a released version.
+//! Collections with a member that runs 0.6.
 
 use common::SOON;
 use common::buckets::Kind;
@@ -6,43 +6,12 @@ use common::formats::features::{ENTITY, TOKEN, count_visit, wait_for_visits};
 use serde_json::json;
 use testkit::{Cluster, eventually};
 
-use crate::compat::versions::{Version, cluster, switch, with_release};
-
-with_release!(v0_3, V0_3, a_collection_converges_through_an_upgrade_and_a_rollback);
-with_release!(
-    v0_4,
-    V0_4,
-    a_collection_converges_through_an_upgrade_and_a_rollback,
-    either_member_erases_at_both,
-    reissued_writes_converge
-);
-with_release!(v0_5, V0_5, a_collection_converges_through_an_upgrade_and_a_rollback, either_member_erases_at_both);
-
-#[tokio::test]
-#[ignore = "needs the released binary: make test-release"]
-async fn a_member_with_an_older_release_is_reported_and_keeps_replicating() {
-    let (mut new, mut old) =
-        tokio::join!(cluster("new", Kind::Folder, Version::Current), cluster("old", Kind::Folder, Version::V0_2));
-    testkit::link(&mut new, &mut old);
-    tokio::join!(new.create_stream("S", &["s.>"]), old.create_stream("S", &["s.>"]));
-    new.publish("s.>", "S");
-    old.subscribe("s.>", "S", &new);
-    let collections = json!([{"name": "c", "members": [old.rhio.public_key()]}]);
-    new.rhio.rewrite_config(|config| config.extra = format!("collections: {collections}"));
-    new.rhio.allow_text("rhio-deltas.c");
-    old.rhio.allow_text("rhio-deltas.c");
-    common::start(&mut new, &mut old).await;
-    eventually!(SOON, "the member to be reported", {
-        new.rhio.get("/api/v1/status").await.json()["collections"][0]["members"][0]["state"] == "unsupported"
-    });
-    common::publish(&new, "s.1", &[], "one").await;
-    common::wait_for_records(&old, "S", 1).await;
-    common::finish(new, old).await;
-}
+use crate::compat::versions::Version::{Current, V0_6};
+use crate::compat::versions::{cluster, switch};
 
 /// A current member and a released one, both running.
-async fn mixed_members(old: Version) -> (Cluster, Cluster) {
-    let (mut a, mut b) = tokio::join!(cluster("a", Kind::Folder, Version::Current), cluster("b", Kind::Folder, old));
+async fn mixed_members() -> (Cluster, Cluster) {
+    let (mut a, mut b) = tokio::join!(cluster("a", Kind::Folder, Current), cluster("b", Kind::Folder, V0_6));
     testkit::link(&mut a, &mut b);
     let members = [a.rhio.public_key(), b.rhio.public_key()];
     let collections = json!([{"name": "users", "members": members, "resolve": {"visits": "sum", "tags": "union"}}]);
@@ -53,31 +22,15 @@ async fn mixed_members(old: Version) -> (Cluster, Cluster) {
     (a, b)
 }
 
-async fn a_collection_converges_through_an_upgrade_and_a_rollback(old: Version) {
-    let (a, mut b) = mixed_members(old).await;
-    for (round, version) in (1..).zip([old, Version::Current, old]) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn a_collection_converges_through_an_upgrade_and_a_rollback() {
+    let (a, mut b) = mixed_members().await;
+    for (round, version) in (1..).zip([V0_6, Current, V0_6]) {
         switch(&mut b, version).await;
         tokio::join!(count_visit(&a), count_visit(&b));
         tokio::join!(wait_for_visits(&a, 2 * round), wait_for_visits(&b, 2 * round));
     }
-    common::finish(a, b).await;
-}
-
-#[tokio::test]
-#[ignore = "needs the released binary: make test-compat"]
-async fn an_erasure_is_refused_until_every_member_is_upgraded() {
-    let (a, mut b) = mixed_members(Version::V0_3).await;
-    count_visit(&b).await;
-    wait_for_visits(&a, 1).await;
-    let erase = async || a.rhio.request("DELETE", &format!("{ENTITY}?erase=true"), Some(TOKEN), "").await;
-    eventually!(SOON, "a refusal that names the remedy", {
-        let refusal = erase().await;
-        assert_eq!(refusal.status, 409, "{}", refusal.body);
-        refusal.body.contains("upgrade it")
-    });
-    switch(&mut b, Version::Current).await;
-    eventually!(SOON, "the erasure to be accepted", erase().await.status == 200);
-    wait_for_confirmations(&b).await;
     common::finish(a, b).await;
 }
 
@@ -88,8 +41,10 @@ async fn wait_for_confirmations(member: &Cluster) {
     });
 }
 
-async fn either_member_erases_at_both(old: Version) {
-    let (a, b) = mixed_members(old).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn either_member_erases_at_both() {
+    let (a, b) = mixed_members().await;
     for eraser in [&a, &b] {
         tokio::join!(count_visit(&a), count_visit(&b));
         tokio::join!(wait_for_visits(&a, 2), wait_for_visits(&b, 2));
@@ -104,14 +59,16 @@ async fn either_member_erases_at_both(old: Version) {
     common::finish(a, b).await;
 }
 
-async fn reissued_writes_converge(old: Version) {
-    let (mut a, mut b) = mixed_members(old).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn reissued_writes_converge() {
+    let (mut a, mut b) = mixed_members().await;
     common::expect_restarts(&mut a);
     common::expect_restarts(&mut b);
     let erasure = format!("{ENTITY}?erase=true");
     count_visit(&a).await;
     wait_for_visits(&b, 1).await;
-    // This makes each learn that the other reads erasures.
+    // This makes the member on 0.6 learn that the other reads erasures.
     for member in [&a, &b] {
         eventually!(SOON, "a removal to be accepted", {
             member.rhio.request("PATCH", ENTITY, Some(TOKEN), r#"{"remove": {"tags": ["x"]}}"#).await.status == 200

@@ -1,4 +1,5 @@
-//! The two sites of 0.6's guide to a standby site are upgraded without a change to their configuration.
+//! The two sites of 0.6's guide to a standby site are upgraded without a change to their configuration, and move while
+//! only one is.
 
 use common::admin::{holds, send};
 use common::buckets::{delete, put, wait_for_object, wait_until_gone};
@@ -50,9 +51,8 @@ async fn replicates(active: &Cluster, standby: &Cluster, number: u32) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the released binary: make test-compat"]
-async fn the_standby_site_of_0_6_replicates_and_moves_after_the_upgrade() {
+/// Both on 0.6. Hamburg has message 0 and its object from Berlin.
+async fn running_sites() -> (Cluster, Cluster) {
     let (mut berlin, mut hamburg) = tokio::join!(site("berlin", "hamburg"), site("hamburg", "berlin"));
     berlin.create_stream("S", &["s.>"]).await;
     berlin.create_bucket("files").await;
@@ -61,18 +61,53 @@ async fn the_standby_site_of_0_6_replicates_and_moves_after_the_upgrade() {
     let invite: Value = serde_json::from_str(&berlin.rhio.cli_ok(&invite).await).unwrap();
     hamburg.rhio.cli_ok(&["join", invite["token"].as_str().unwrap(), "--name", "berlin"]).await;
     replicates(&berlin, &hamburg, 0).await;
+    (berlin, hamburg)
+}
 
+async fn switch_over(active: &Cluster, standby: &Cluster) {
+    eventually!(SOON, "a ready standby", {
+        let output = standby.rhio.cli(&["promote", "--all", "--dry-run"]).await;
+        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
+    });
+    active.rhio.cli_ok(&["demote", "--all"]).await;
+    standby.rhio.cli_ok(&["promote", "--all"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn the_standby_site_of_0_6_replicates_and_moves_after_the_upgrade() {
+    let (mut berlin, mut hamburg) = running_sites().await;
     upgrade(&mut berlin).await;
     replicates(&berlin, &hamburg, 1).await;
     upgrade(&mut hamburg).await;
     replicates(&berlin, &hamburg, 2).await;
-
-    eventually!(SOON, "a ready standby", {
-        let output = hamburg.rhio.cli(&["promote", "--all", "--dry-run"]).await;
-        if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
-    });
-    berlin.rhio.cli_ok(&["demote", "--all"]).await;
-    hamburg.rhio.cli_ok(&["promote", "--all"]).await;
+    switch_over(&berlin, &hamburg).await;
     replicates(&hamburg, &berlin, 3).await;
     finish(berlin, hamburg).await;
+}
+
+/// Mirrors and buckets move to Hamburg and back.
+async fn move_and_back(berlin: Cluster, hamburg: Cluster) {
+    replicates(&berlin, &hamburg, 1).await;
+    switch_over(&berlin, &hamburg).await;
+    replicates(&hamburg, &berlin, 2).await;
+    switch_over(&hamburg, &berlin).await;
+    replicates(&berlin, &hamburg, 3).await;
+    finish(berlin, hamburg).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn an_upgraded_site_moves_to_a_released_one_and_back() {
+    let (mut berlin, hamburg) = running_sites().await;
+    upgrade(&mut berlin).await;
+    move_and_back(berlin, hamburg).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn a_released_site_moves_to_an_upgraded_one_and_back() {
+    let (berlin, mut hamburg) = running_sites().await;
+    upgrade(&mut hamburg).await;
+    move_and_back(berlin, hamburg).await;
 }

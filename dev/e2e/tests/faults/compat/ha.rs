@@ -1,24 +1,30 @@
-//! Replicas with a lease beside released versions. 0.2 has no lease.
+//! Replicas with a lease of this version and of 0.6.
 
-use common::ha::{Fault, assert_replicated, flows, site, upgrade_to_replicas};
+use common::ha::{Fault, assert_replicated, flows, site};
 use common::replicating_pair;
+use testkit::{Node, Rhio};
 
-use crate::compat::versions::{Version, with_each_release};
+use crate::compat::versions::Version::{self, Current, V0_6};
 
-#[tokio::test]
-#[ignore = "too slow for CI: make test-release"]
-async fn replicas_stay_standby_beside_a_released_process_and_then_take_over() {
-    upgrade_to_replicas(replicating_pair().await, Some(&Version::V0_2.binary())).await;
+/// The same node with another executable and port.
+fn with_version(rhio: &Rhio, version: Version) -> Rhio {
+    rhio.replica(&format!("{}-{version:?}", rhio.name())).binary(version.binary()).open_api().build()
 }
 
-async fn replicates_with_a_released_peer(old: Version, is_only_through_a_standby: bool) {
+/// A site with two `instances` fails over twice, while it replicates both ways with a `peer`.
+async fn replicates_across_failovers(instances: [Version; 2], peer: Version, is_only_through_a_standby: bool) {
     let (mut a, mut b) = replicating_pair().await;
-    b.rhio = b.rhio.replica("released").binary(old.binary()).allow_any_log().build();
+    b.rhio = with_version(&b.rhio, peer);
     a.rhio.config.nodes = vec![if is_only_through_a_standby { common::by_key(&b) } else { b.rhio.as_node() }];
     tokio::join!(a.create_stream("T", &["t.>"]), b.create_stream("T", &["t.>"]));
     b.publish("t.>", "T");
     a.subscribe("t.>", "T", &b);
     let mut a = site(a, 2, &mut b).await;
+    for (instance, version) in a.replicas.iter_mut().zip(instances) {
+        instance.rhio = with_version(&instance.rhio, version);
+    }
+    let listed = a.replicas.iter().map(|instance| instance.endpoint()).collect();
+    b.rhio.config.nodes = vec![Node { public_key: a.rhio.public_key(), endpoints: listed }];
     a.start().await;
     if is_only_through_a_standby {
         b.rhio.config.nodes = vec![a.replicas[a.standby().await].as_node()];
@@ -41,15 +47,26 @@ async fn replicates_with_a_released_peer(old: Version, is_only_through_a_standby
     tokio::join!(a.finish(), b.rhio.finish());
 }
 
-async fn a_released_peer_replicates_both_ways_across_failovers(old: Version) {
-    replicates_with_a_released_peer(old, false).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn a_released_peer_replicates_both_ways_across_failovers() {
+    replicates_across_failovers([Current; 2], V0_6, false).await;
 }
 
-async fn a_released_peer_that_knows_only_a_standby_replicates_both_ways(old: Version) {
-    replicates_with_a_released_peer(old, true).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn a_released_peer_that_knows_only_a_standby_replicates_both_ways() {
+    replicates_across_failovers([Current; 2], V0_6, true).await;
 }
 
-with_each_release!(
-    a_released_peer_replicates_both_ways_across_failovers,
-    a_released_peer_that_knows_only_a_standby_replicates_both_ways
-);
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn a_current_peer_replicates_both_ways_across_failovers_of_a_released_site() {
+    replicates_across_failovers([V0_6; 2], Current, false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn instances_of_both_versions_take_over_from_each_other() {
+    replicates_across_failovers([V0_6, Current], Current, false).await;
+}

@@ -1,13 +1,11 @@
-//! An edge site with `metered`, `rate_schedule` and `proxy` beside a released hub.
-
-use std::time::Duration;
+//! An edge site with `metered`, `rate_schedule` and `proxy` beside a hub on 0.6.
 
 use common::buckets::Kind;
 use common::{SOON, finish, publish, start};
-use testkit::Cluster;
+use testkit::{Cluster, eventually};
 
-use crate::compat::versions::Version::{self, Current};
-use crate::compat::versions::{cluster, with_releases_before_0_5};
+use crate::compat::versions::Version::{Current, V0_6};
+use crate::compat::versions::cluster;
 
 async fn exchange(hub: &Cluster, edge: &Cluster) {
     for (author, subject, reader) in [(hub, "s.hub", edge), (edge, "s.edge", hub)] {
@@ -16,14 +14,15 @@ async fn exchange(hub: &Cluster, edge: &Cluster) {
     }
 }
 
-async fn a_metered_node_keeps_an_ordinary_connection(old: Version) {
-    let (mut hub, mut edge) = tokio::join!(cluster("old", Kind::Folder, old), cluster("new", Kind::Folder, Current));
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn a_metered_node_dials_a_metered_connection() {
+    let (mut hub, mut edge) = tokio::join!(cluster("old", Kind::Folder, V0_6), cluster("new", Kind::Folder, Current));
     testkit::link(&mut hub, &mut edge);
     // Only relays use the proxy, and there are none.
     let network = "network: { metered: true, rate_schedule: [{ max_rate: 1MB/s }], proxy: 'http://127.0.0.1:9' }";
     edge.rhio.rewrite_config(|config| config.extra = network.to_owned());
     edge.rhio.allow_event("config_warning");
-    // The hub cannot dial, so the edge has to fall back.
     hub.rhio.rewrite_config(|config| config.nodes[0].endpoints.clear());
     for (cluster, subject) in [(&mut hub, "s.hub"), (&mut edge, "s.edge")] {
         cluster.create_stream("S", &["s.>"]).await;
@@ -34,12 +33,8 @@ async fn a_metered_node_keeps_an_ordinary_connection(old: Version) {
     start(&mut hub, &mut edge).await;
     exchange(&hub, &edge).await;
 
-    // Elapsed time is the subject: twice the hub's idle timeout.
-    tokio::time::sleep(Duration::from_secs(16)).await;
-    exchange(&hub, &edge).await;
-    assert!(!edge.rhio.has_event("peer_disconnected"));
-    assert_ne!(edge.rhio.get("/api/v1/peers").await.json()[0]["metered"], true);
+    for site in [&hub, &edge] {
+        eventually!(SOON, "a metered connection", site.rhio.get("/api/v1/peers").await.json()[0]["metered"] == true);
+    }
     finish(hub, edge).await;
 }
-
-with_releases_before_0_5!(a_metered_node_keeps_an_ordinary_connection);

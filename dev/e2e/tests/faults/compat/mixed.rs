@@ -1,11 +1,12 @@
-//! Current nodes and released nodes in one network.
+//! Current nodes and nodes on 0.6 in one network.
 
 use common::buckets::{ALWAYS_MULTIPART, Kind, content, delete, put, wait_for_keys, wait_for_object, wait_until_gone};
 use common::{SOON, by_key, finish, start, wait_for_commits};
+use serde_json::Value;
 use testkit::{Cluster, eventually};
 
-use crate::compat::versions::Version::{self, Current};
-use crate::compat::versions::{cluster, with_each_release};
+use crate::compat::versions::Version::{self, Current, V0_6};
+use crate::compat::versions::cluster;
 
 /// Empty, below one chunk group, with a hash tree, and uploaded in parts.
 const OBJECTS: [(&str, usize); 4] = [("empty", 0), ("small", 100), ("tree", 200_000), ("parts", ALWAYS_MULTIPART)];
@@ -34,8 +35,14 @@ async fn assert_replicated(author: &Cluster, filter: &str, reader: &Cluster, cou
     assert_eq!(report.arrived, count);
 }
 
-async fn messages_and_objects_replicate_in_both_directions(old: Version) {
-    let (mut a, mut b) = tokio::join!(cluster("old", Kind::Versity, old), cluster("new", Kind::Versity, Current));
+async fn capabilities_of_peer(node: &Cluster) -> Vec<Value> {
+    node.rhio.get("/api/v1/peers").await.json()[0]["capabilities"].as_array().unwrap().clone()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn messages_and_objects_replicate_in_both_directions() {
+    let (mut a, mut b) = tokio::join!(cluster("old", Kind::Versity, V0_6), cluster("new", Kind::Versity, Current));
     testkit::link(&mut a, &mut b);
     for (cluster, subject) in [(&mut a, "s.a"), (&mut b, "s.b")] {
         cluster.create_stream("S", &["s.>"]).await;
@@ -63,16 +70,21 @@ async fn messages_and_objects_replicate_in_both_directions(old: Version) {
         wait_for_object(reader, "inbox", "small", b"overwritten").await;
         wait_until_gone(reader, "inbox", "tree").await;
 
-        // 0.2 has no delta transfer.
+        // A delta transfer.
         let appended = content(seed, ALWAYS_MULTIPART + (1 << 20));
         put(author, "out", "parts", appended.clone()).await;
         wait_for_object(reader, "inbox", "parts", &appended).await;
     }
+    let sent = capabilities_of_peer(&a).await;
+    let unsent: Vec<_> = capabilities_of_peer(&b).await.into_iter().filter(|name| !sent.contains(name)).collect();
+    assert!(unsent.is_empty(), "0.6 checks {unsent:?}");
     finish(a, b).await;
 }
 
-async fn narrowing_a_publication_deletes_nothing_at_an_old_subscriber(old: Version) {
-    let (mut a, mut b) = tokio::join!(cluster("new", Kind::Folder, Current), cluster("old", Kind::Folder, old));
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn narrowing_a_publication_deletes_nothing_at_an_old_subscriber() {
+    let (mut a, mut b) = tokio::join!(cluster("new", Kind::Folder, Current), cluster("old", Kind::Folder, V0_6));
     testkit::link(&mut a, &mut b);
     tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"));
     a.publish_bucket("out");
@@ -144,17 +156,14 @@ async fn through_a_replica(ends: Version, middle: Version) {
     tokio::join!(author.rhio.finish(), replica.rhio.finish(), reader.rhio.finish());
 }
 
-async fn a_new_replica_serves_an_old_author_to_an_old_reader(old: Version) {
-    through_a_replica(old, Current).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn a_new_replica_serves_an_old_author_to_an_old_reader() {
+    through_a_replica(V0_6, Current).await;
 }
 
-async fn an_old_replica_serves_a_new_author_to_a_new_reader(old: Version) {
-    through_a_replica(Current, old).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn an_old_replica_serves_a_new_author_to_a_new_reader() {
+    through_a_replica(Current, V0_6).await;
 }
-
-with_each_release!(
-    messages_and_objects_replicate_in_both_directions,
-    narrowing_a_publication_deletes_nothing_at_an_old_subscriber,
-    a_new_replica_serves_an_old_author_to_an_old_reader,
-    an_old_replica_serves_a_new_author_to_a_new_reader
-);

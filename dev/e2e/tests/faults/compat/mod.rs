@@ -1,4 +1,4 @@
-//! This version beside released ones: mixed networks, upgrades and rollbacks. `scripts/released` builds the released daemons.
+//! This version beside 0.6: mixed networks, upgrades and rollbacks. `scripts/released` builds the released daemon.
 
 mod check;
 mod checkpoints;

@@ -1,4 +1,4 @@
-//! A current author's queue with released subscribers.
+//! Queues between this version and 0.6.
 
 use common::buckets::Kind;
 use common::queues::{assert_stranded, skip_at_a_replica};
@@ -6,41 +6,41 @@ use common::{SOON, expect_restarts};
 use serde_json::json;
 use testkit::{Cluster, eventually, link};
 
-use crate::compat::versions::{Version, cluster, install, switch, with_each_release};
+use crate::compat::versions::Version::{self, Current, CurrentWithFailPoints, V0_6};
+use crate::compat::versions::{cluster, switch};
 
-async fn three(old: Version) -> [Cluster; 3] {
+async fn three(author: Version, subscribers: Version) -> [Cluster; 3] {
     tokio::join!(
-        cluster("a", Kind::Folder, Version::Current),
-        cluster("b", Kind::Folder, old),
-        cluster("c", Kind::Folder, old)
+        cluster("a", Kind::Folder, author),
+        cluster("b", Kind::Folder, subscribers),
+        cluster("c", Kind::Folder, subscribers)
     )
     .into()
 }
 
-async fn assert_skipped_job_stays(old: Version, was_sent: bool) {
-    let mut all = three(old).await;
-    skip_at_a_replica(&mut all, was_sent).await;
-    assert_stranded(&all[0], 2, "skipped").await;
+async fn assert_skipped_job_stays(author: Version, subscribers: Version) {
+    for was_sent in [false, true] {
+        let mut all = three(author, subscribers).await;
+        skip_at_a_replica(&mut all, was_sent).await;
+        assert_stranded(&all[0], 2, "skipped").await;
+    }
 }
 
-async fn a_job_that_was_skipped_at_a_replica_stays(old: Version) {
-    assert_skipped_job_stays(old, false).await;
-}
-
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the released binary: make test-compat"]
-async fn a_job_that_was_sent_and_has_no_receipt_stays() {
-    assert_skipped_job_stays(Version::V0_3, true).await;
+async fn a_job_that_a_released_subscriber_has_skipped_stays() {
+    assert_skipped_job_stays(Current, V0_6).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the released binary: make test-compat"]
-async fn a_job_that_was_sent_to_v0_4_and_has_no_receipt_stays() {
-    assert_skipped_job_stays(Version::V0_4, true).await;
+async fn a_released_author_keeps_a_skipped_job() {
+    assert_skipped_job_stays(V0_6, Current).await;
 }
 
-async fn two_subscribers_drain_it_although_the_author_missed_their_acknowledgements(old: Version) {
-    let [mut a, mut b, mut c] = three(old).await;
+/// Two subscribers drain a queue, although its author crashes before it has handled their acknowledgements.
+async fn drain_across_a_crash(author: Version, subscribers: Version) {
+    let [mut a, mut b, mut c] = three(author, subscribers).await;
     a.create_stream_with("S", &["s.>"], json!({"retention": "workqueue"})).await;
     a.publish("s.>", "S");
     for (subscriber, subject) in [(&mut b, "s.b"), (&mut c, "s.c")] {
@@ -49,44 +49,24 @@ async fn two_subscribers_drain_it_although_the_author_missed_their_acknowledgeme
         subscriber.subscribe(subject, "S", &a);
         expect_restarts(subscriber);
     }
-    install(&mut a, Version::CurrentWithFailPoints);
     a.rhio.set_env("RHIO_FAILPOINTS", "applied-heard:2");
     tokio::join!(a.start(), b.start(), c.start());
     a.publisher(&["s.b", "s.c"]).await.publish(100).await;
     a.rhio.wait_exit(SOON).await.expect("it dies");
     a.rhio.remove_env("RHIO_FAILPOINTS");
-    switch(&mut a, Version::Current).await;
+    switch(&mut a, author).await;
     eventually!(SOON, "the queue to be empty", a.stream_len("S").await == 0);
     assert_eq!((b.stream_len("S").await, c.stream_len("S").await), (50, 50));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the released binary: make test-compat"]
-async fn a_job_that_was_consumed_before_an_upgrade_from_format_1_is_released() {
-    let (mut a, mut b) =
-        tokio::join!(cluster("a", Kind::Folder, Version::V0_1), cluster("b", Kind::Folder, Version::V0_1));
-    for cluster in [&mut a, &mut b] {
-        cluster.create_stream_with("S", &["s.>"], json!({"retention": "workqueue"})).await;
-        expect_restarts(cluster);
-    }
-    link(&mut a, &mut b);
-    a.publish("s.>", "S");
-    b.subscribe("s.>", "S", &a);
-    a.rhio.set_env("RHIO_FAILPOINTS", "applied-heard:1");
-    tokio::join!(a.start(), b.start());
-    common::publish(&a, "s.x", &[], "consumed").await;
-    a.rhio.wait_exit(SOON).await.expect("it dies");
-    a.rhio.remove_env("RHIO_FAILPOINTS");
-    assert_eq!(a.stream_len("S").await, 1);
-    common::stream(&b, "S").await.delete_message(1).await.unwrap();
-
-    switch(&mut b, Version::Current).await;
-    switch(&mut a, Version::Current).await;
-    eventually!(SOON, "the queue to be empty", a.stream_len("S").await == 0);
-    assert_eq!(b.stream_len("S").await, 0);
+async fn released_subscribers_drain_a_queue() {
+    drain_across_a_crash(CurrentWithFailPoints, V0_6).await;
 }
 
-with_each_release!(
-    a_job_that_was_skipped_at_a_replica_stays,
-    two_subscribers_drain_it_although_the_author_missed_their_acknowledgements
-);
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn current_subscribers_drain_a_released_authors_queue() {
+    drain_across_a_crash(V0_6, Current).await;
+}

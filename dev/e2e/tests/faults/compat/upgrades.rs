@@ -2,19 +2,17 @@
 
 use common::buckets::{Kind, arrivals, content, delete, keep_arrivals, keys, put, wait_for_object, wait_until_gone};
 use common::formats::streams::{self, ROUTES, Worker};
-use common::{SOON, counted, finish, start};
+use common::{SOON, finish, start};
 use testkit::checker::{Record, Running, compare};
 use testkit::{Cluster, eventually};
 
-use crate::compat::versions::Version::{self, Current, V0_1};
-use crate::compat::versions::{cluster, switch, with_each_release};
+use crate::compat::versions::Version::{self, Current, V0_6};
+use crate::compat::versions::{cluster, switch};
 
 /// Messages per second on each route.
 const RATE: u32 = 100;
 /// Messages that each route must carry between two changes of version.
 const PER_STEP: usize = 50;
-/// What a node logs about a frame from the other side of the format change.
-const INCOMPATIBLE: &str = "format version";
 
 /// An author and a subscriber under load.
 struct Load {
@@ -24,14 +22,11 @@ struct Load {
     workers: Vec<Worker>,
     /// The objects put so far, each named by its index.
     objects: u64,
-    /// Objects replicated before the upgrade get a second event.
-    announces_again: bool,
 }
 
 impl Load {
-    async fn start([source, destination]: [Kind; 2], version: Version) -> Self {
-        let (mut a, mut b) =
-            tokio::join!(cluster("author", source, version), cluster("subscriber", destination, version));
+    async fn start(kind: Kind) -> Self {
+        let (mut a, mut b) = tokio::join!(cluster("author", kind, V0_6), cluster("subscriber", kind, V0_6));
         testkit::link(&mut a, &mut b);
         tokio::join!(streams::create(&a, &b), a.create_bucket("out"), b.create_bucket("inbox"), keep_arrivals(&b));
         streams::configure(&mut a, &mut b);
@@ -43,9 +38,7 @@ impl Load {
             publishers.push(a.publisher(&[route.subject]).await.run(RATE));
         }
         let workers = Worker::start_all(&b).await;
-        // f4e52a8 derived a file's version from other attributes, so each file counts as overwritten.
-        let announces_again = version == V0_1 && source == Kind::Folder;
-        let mut load = Self { a, b, publishers, workers, objects: 0, announces_again };
+        let mut load = Self { a, b, publishers, workers, objects: 0 };
         load.put_object().await;
         load.wait_for_progress().await;
         load
@@ -76,20 +69,9 @@ impl Load {
         }
     }
 
-    /// Waits until each destination has stored messages that are yet to be published.
-    async fn wait_for_storage(&self) {
-        let sent: Vec<_> = self.publishers.iter().map(Running::sent).collect();
-        for (route, sent) in ROUTES.iter().zip(sent) {
-            let mut stream = common::stream(&self.b, route.stream).await;
-            eventually!(SOON, format!("more messages in {}", route.stream), {
-                stream.info().await.unwrap().state.last_sequence > sent + 1
-            });
-        }
-    }
-
     /// Stops the load, and asserts that everything arrived once. Returns what was published and consumed on each route.
     async fn finish(self) -> Vec<(Vec<Record>, Vec<Record>)> {
-        let Self { a, b, publishers, workers, announces_again, .. } = self;
+        let Self { a, b, publishers, workers, .. } = self;
         let mut routes = Vec::new();
         for ((route, publisher), worker) in ROUTES.iter().zip(publishers).zip(&workers) {
             let publisher = publisher.stop().await;
@@ -109,7 +91,7 @@ impl Load {
         });
         for key in &keys {
             let count = events.iter().filter(|event| event["key"] == **key).count();
-            assert!(count <= 1 + usize::from(announces_again), "{count} events for object {key}");
+            assert_eq!(count, 1, "events for object {key}");
         }
         // An object that the first version replicated is still the author's.
         delete(&a, "out", "0").await;
@@ -131,9 +113,9 @@ enum End {
 }
 
 /// Upgrades both nodes and rolls both back, in this order each time.
-async fn upgrade_and_roll_back(old: Version, kind: Kind, order: [End; 2]) {
-    let mut load = Load::start([kind; 2], old).await;
-    for version in [Current, old] {
+async fn upgrade_and_roll_back(kind: Kind, order: [End; 2]) {
+    let mut load = Load::start(kind).await;
+    for version in [Current, V0_6] {
         for end in order {
             load.switch(end, version).await;
             load.wait_for_progress().await;
@@ -145,44 +127,14 @@ async fn upgrade_and_roll_back(old: Version, kind: Kind, order: [End; 2]) {
     }
 }
 
-async fn upgrade_and_rollback_with_the_author_first(old: Version) {
-    upgrade_and_roll_back(old, Kind::Versity, [End::Author, End::Subscriber]).await;
-}
-
-async fn upgrade_and_rollback_with_the_subscriber_first(old: Version) {
-    upgrade_and_roll_back(old, Kind::Folder, [End::Subscriber, End::Author]).await;
-}
-
-/// Follows `docs/operations/upgrade.md`. Replication pauses while only one node is upgraded.
-async fn upgrade_the_first_release(source: Kind, [first, second]: [End; 2]) {
-    let mut load = Load::start([source, Kind::Folder], V0_1).await;
-    for cluster in [&mut load.a, &mut load.b] {
-        cluster.rhio.allow_text(INCOMPATIBLE);
-    }
-    // f4e52a8 stops without committing what is in flight. The successor finds that in the queue.
-    load.workers.iter().for_each(|worker| worker.set_paused(true));
-    load.wait_for_storage().await;
-    load.switch(first, Current).await;
-    load.a.rhio.wait_for_text(INCOMPATIBLE, SOON).await;
-    load.switch(second, Current).await;
-    load.wait_for_storage().await;
-    load.workers.iter().for_each(|worker| worker.set_paused(false));
-    load.wait_for_progress().await;
-    let fetched = counted(&load.b, "rhio_transfer_bytes_total").await;
-    assert!(fetched < 2.5 * object(0).len() as f64, "{fetched} bytes are more than the two new objects");
-    load.finish().await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn upgrade_and_rollback_with_the_author_first() {
+    upgrade_and_roll_back(Kind::Versity, [End::Author, End::Subscriber]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "too slow for CI: make test-release"]
-async fn upgrade_of_f4e52a8_with_the_author_first() {
-    upgrade_the_first_release(Kind::Folder, [End::Author, End::Subscriber]).await;
+#[ignore = "needs the released binary: make test-compat"]
+async fn upgrade_and_rollback_with_the_subscriber_first() {
+    upgrade_and_roll_back(Kind::Folder, [End::Subscriber, End::Author]).await;
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "too slow for CI: make test-release"]
-async fn upgrade_of_f4e52a8_with_the_subscriber_first() {
-    upgrade_the_first_release(Kind::Versity, [End::Subscriber, End::Author]).await;
-}
-
-with_each_release!(upgrade_and_rollback_with_the_author_first, upgrade_and_rollback_with_the_subscriber_first);

@@ -350,5 +350,5 @@ async fn joined_peers_and_pauses_survive_a_failover() {
 
 #[tokio::test]
 async fn a_replica_stays_standby_while_a_process_without_ha_has_its_key() {
-    common::ha::upgrade_to_replicas(replicating_pair().await, None).await;
+    common::ha::upgrade_to_replicas(replicating_pair().await).await;
 }

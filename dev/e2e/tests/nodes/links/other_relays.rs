@@ -1,6 +1,6 @@
-//! Nodes of this version and of released ones, with no direct path, at iroh's own relay and at `rhio relay` of both.
+//! Nodes of this version and of 0.6, with no direct path, at iroh's own relay and at `rhio relay` of both.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -11,15 +11,14 @@ use testkit::{Cluster, IrohRelay, LogEvent, Rhio, RhioBuilder, Tinyproxy, eventu
 use super::SOON;
 use super::relays::{PORT, apart_with, peer_path, set_network};
 
-const V0_2: &str = "1b73891";
-const V0_4: &str = "dbe26184";
-const V0_5: &str = "1057764b";
+fn released(rhio: RhioBuilder) -> RhioBuilder {
+    rhio.binary(common::formats::released("c9770d0b"))
+}
 
-fn released(rhio: RhioBuilder, commit: &str) -> RhioBuilder {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("../../.servers/released/{commit}/rhio"));
-    assert!(path.is_file(), "{} is missing: scripts/released builds it", path.display());
-    // 0.2 logs no codes.
-    rhio.binary(path).allow_any_log()
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Author {
+    Current,
+    Released,
 }
 
 /// Two clusters without UDP, a third site for their relay, and a fourth for a proxy.
@@ -33,16 +32,13 @@ struct Sites {
 }
 
 impl Sites {
-    /// The subscriber `b` runs this version, and the author `a` that of `commit`, if there is one.
-    async fn new(scheme: &str, commit: Option<&str>) -> Self {
+    /// The author is `a`. The subscriber `b` runs this version.
+    async fn new(scheme: &str, author: Author) -> Self {
         let wan = Wan::new(4);
         let folder = TempDir::new().unwrap();
         wan.site(0).set_udp(false);
         wan.site(1).set_udp(false);
-        let change = |name: &str, rhio| match commit {
-            Some(commit) if name == "a" => released(rhio, commit),
-            _ => rhio,
-        };
+        let change = |name: &str, rhio| if name == "a" && author == Author::Released { released(rhio) } else { rhio };
         let (mut a, mut b) = apart_with(&wan, folder.path(), change).await;
         let address = wan.site(2).address().to_string();
         let (url, certificates) = (format!("{scheme}://{address}:{PORT}"), Certificates::of(&[&address]));
@@ -89,8 +85,8 @@ impl Sites {
 #[tokio::test]
 #[ignore = "needs root, iroh-relay and the released daemon: make test-release"]
 async fn nodes_replicate_over_irohs_relay() {
-    for commit in [None, Some(V0_2)] {
-        let mut sites = Sites::new("https", commit).await;
+    for author in [Author::Current, Author::Released] {
+        let mut sites = Sites::new("https", author).await;
         let nodes = [sites.a.rhio.public_key(), sites.b.rhio.public_key()];
         let _relay = IrohRelay::start(sites.wan.site(2), PORT, &sites.certificates, &nodes).await;
         sites.replicate().await;
@@ -101,18 +97,16 @@ async fn nodes_replicate_over_irohs_relay() {
 #[tokio::test]
 #[ignore = "needs root and the released daemon: make test-release"]
 async fn current_nodes_replicate_over_a_released_relay() {
-    for commit in [V0_2, V0_5] {
-        let mut sites = Sites::new("https", None).await;
-        let _relay = sites.start_relay(released(Rhio::builder("relay"), commit), &sites.tls_setting()).await;
-        sites.replicate().await;
-        common::finish(sites.a, sites.b).await;
-    }
+    let mut sites = Sites::new("https", Author::Current).await;
+    let _relay = sites.start_relay(released(Rhio::builder("relay")), &sites.tls_setting()).await;
+    sites.replicate().await;
+    common::finish(sites.a, sites.b).await;
 }
 
 #[tokio::test]
 #[ignore = "needs root and the released daemon: make test-release"]
-async fn a_metered_node_keeps_an_idle_relayed_link_to_0_5() {
-    let mut sites = Sites::new("https", Some(V0_5)).await;
+async fn a_metered_node_keeps_an_idle_relayed_link_to_a_released_one() {
+    let mut sites = Sites::new("https", Author::Released).await;
     set_network(&mut sites.b, "metered: true");
     let _relay = sites.start_relay(Rhio::builder("relay"), &sites.tls_setting()).await;
     sites.replicate().await;
@@ -127,17 +121,13 @@ async fn a_metered_node_keeps_an_idle_relayed_link_to_0_5() {
 
 #[tokio::test]
 #[ignore = "needs root and the released daemon: make test-release"]
-async fn a_released_node_logs_in_to_a_current_relay_and_with_tls_its_login_is_bound() {
-    for (scheme, logins) in [("https", ["tls", "tls"]), ("http", ["unbound", "url"])] {
-        let mut sites = Sites::new(scheme, Some(V0_2)).await;
-        let settings = if scheme == "https" {
-            sites.tls_setting()
-        } else {
-            format!("urls: [{:?}], require_bound_login: false", sites.url)
-        };
+async fn a_released_node_binds_its_login_to_a_current_relay() {
+    for (scheme, login) in [("https", "tls"), ("http", "url")] {
+        let mut sites = Sites::new(scheme, Author::Released).await;
+        let settings = if scheme == "https" { sites.tls_setting() } else { format!("urls: [{:?}]", sites.url) };
         let relay = sites.start_relay(Rhio::builder("relay"), &settings).await;
         sites.replicate().await;
-        for (cluster, login) in [&sites.a, &sites.b].into_iter().zip(logins) {
+        for cluster in [&sites.a, &sites.b] {
             let node = cluster.rhio.public_key();
             let event = LogEvent::code("relay_node_connected").field("node", &node).field("login", login);
             relay.wait_for_event(event, SOON).await;
@@ -149,8 +139,8 @@ async fn a_released_node_logs_in_to_a_current_relay_and_with_tls_its_login_is_bo
 
 #[tokio::test]
 #[ignore = "needs root, tinyproxy and the released daemon: make test-release"]
-async fn a_node_behind_a_proxy_replicates_both_ways_with_0_4() {
-    let mut sites = Sites::new("https", Some(V0_4)).await;
+async fn a_node_behind_a_proxy_replicates_both_ways_with_a_released_one() {
+    let mut sites = Sites::new("https", Author::Released).await;
     let Sites { a, b, url, certificates, wan, .. } = &mut sites;
     // The proxy is all that the current node can reach.
     wan.cut(1, 0, true);

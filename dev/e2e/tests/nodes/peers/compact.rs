@@ -1,15 +1,11 @@
-//! Compact batches: between daemons, from a scripted author, and towards a peer without the capability.
+//! Compact batches: between daemons, and from a scripted author.
 
-use bytes::Bytes;
-use common::peer::{Log, Peer, batch, closed_with, next_request, pull, watch};
+use common::peer::{Log, Peer, batch, closed_with, next_request};
 use common::{SOON, publish, texts, wait_for_records};
 use rhio_core::wire::packed::Effort;
 use rhio_core::wire::{CloseCode, Frame};
 use rhio_net::protocol::compact::Encoder;
-use rhio_net::protocol::{Capabilities, extension};
-use rhio_net::stream::{self, FrameReader};
-use serde_json::json;
-use testkit::{Cluster, Node, Subscribe, eventually};
+use testkit::{Cluster, Subscribe, eventually};
 
 use crate::peers::forwarding::{chain, finish};
 
@@ -96,36 +92,4 @@ async fn a_tampered_compact_batch_is_rejected_and_nothing_of_it_is_written() {
     assert_ne!(closed_with(&connection).await, CloseCode::Done);
     assert_eq!(texts(&common::records(&b, "S").await), ["one"]);
     b.rhio.kill();
-}
-
-#[tokio::test]
-async fn a_peer_without_the_capability_gets_plain_batches() {
-    let mut a = Cluster::new("a").await;
-    a.create_stream("S", &["s.>"]).await;
-    a.publish("s.>", "S");
-    let subscriber = Peer::beside(&a).await;
-    let node = Node { endpoints: Vec::new(), ..subscriber.as_node() };
-    a.rhio.rewrite_config(|config| {
-        config.nodes.push(node);
-        config.extra = ALWAYS.into();
-    });
-    a.start().await;
-    publish(&a, "s.x", &[], "payload").await;
-
-    let connection = subscriber.dial(&a).await;
-    let capabilities: Bytes = extension::encode(17, b"\x04join");
-    assert!(Capabilities::decode(capabilities.clone()).unwrap().contains("join"));
-    let mut announcement = connection.open_uni().await.unwrap();
-    announcement.write_chunk(capabilities).await.unwrap();
-    announcement.finish().unwrap();
-    eventually!(SOON, "the capabilities to arrive", {
-        a.rhio.get("/api/v1/peers").await.json()[0]["capabilities"] == json!(["join"])
-    });
-    let (_writer, _reader, logs) = soon(watch(&connection, "s.>")).await;
-    let (mut writer, reader) = stream::open(&connection).await.unwrap();
-    writer.send(&pull(&logs[0])).await.unwrap();
-    // This reader knows only the frames of version 1.
-    let response = soon(FrameReader::new(reader.into_stream().unwrap()).next()).await;
-    assert!(matches!(response, Ok(Some(Frame::Batch(_)))), "{response:?}");
-    a.rhio.finish().await;
 }

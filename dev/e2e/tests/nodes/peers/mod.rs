@@ -16,6 +16,7 @@ mod forks;
 mod forwarding;
 mod join;
 mod negotiation;
+mod outdated;
 mod partitions;
 mod parts;
 mod protocol_author;

@@ -1,7 +1,5 @@
 //! Object content is compressed according to the sender's `network.compression`, and decoded within bounds.
 
-use std::sync::Arc;
-
 use common::SOON;
 use common::bad_author::{LOCAL, REMOTE, Scene};
 use common::blob_peer::{self, Author, Blob, CatalogLog, Manner, Then};
@@ -9,7 +7,6 @@ use common::buckets::{Kind, bucket_pair, content, keys, put, wait_for_object};
 use common::peer::Peer;
 use rhio_blobs::chunks::{MAX_LEN, header};
 use rhio_core::log::catalog::CatalogEntry;
-use rhio_net::protocol::Capabilities;
 use testkit::sensors::{Format, readings};
 use testkit::{Cluster, eventually};
 
@@ -70,7 +67,7 @@ async fn the_senders_setting_decides_and_only_compressible_content_shrinks() {
 }
 
 #[tokio::test]
-async fn a_peer_without_the_capability_gets_the_plain_response() {
+async fn a_plain_request_gets_the_plain_response() {
     let mut a = Cluster::with_folder("a").await;
     a.create_bucket("out").await;
     a.publish_bucket("out");
@@ -113,14 +110,6 @@ async fn bombs_and_corrupt_chunks_are_rejected() {
     const LEN: usize = 10_000;
     let Scene { a, b, mut bad } = Scene::new().await;
     let connection = bad.accept().await;
-    let mut capabilities = connection.open_uni().await.unwrap();
-    capabilities.write_all(&Capabilities::local().encode()).await.unwrap();
-    capabilities.finish().unwrap();
-    let public_key = bad.public_key();
-    eventually!(SOON, "the capabilities to arrive", {
-        let peers = b.rhio.get("/api/v1/peers").await.json();
-        peers.as_array().unwrap().iter().any(|peer| peer["public_key"] == public_key && peer["capabilities"].is_array())
-    });
 
     let cases = [
         ("fine", vec![0; LEN], replaced(LEN, zeros(&[LEN]))),
@@ -138,7 +127,7 @@ async fn bombs_and_corrupt_chunks_are_rejected() {
     }
     entries.push(CatalogEntry::Complete);
     log.add(entries);
-    let served = tokio::spawn(Arc::clone(&Author::new(log.answers(), blobs)).serve(connection));
+    let served = tokio::spawn(Author::with_own_chunks(log.answers(), blobs).serve(connection));
     wait_for_object(&b, LOCAL, "fine", &[0; LEN]).await;
     for key in rejected {
         eventually!(SOON, format!("{key} to be rejected"), {

@@ -253,7 +253,7 @@ async fn a_truncated_receipt_is_reported_until_compaction_closes_its_gaps() {
         let subscription = b.rhio.get("/api/v1/subscriptions").await.json()[0].clone();
         subscription["notices"].as_array().is_some_and(|all| all.iter().any(|notice| notice["code"] == TRUNCATED))
     };
-    // The author does not know this limit yet, so it does not compact, like an older release.
+    // The author does not know this limit yet, so it does not compact.
     b.rhio.set_env("RHIO_TEST_RECEIPT_BYTES", "24");
     start(&mut a, &mut b).await;
     replicate(&a, &b, 0..80, "first").await;

@@ -261,7 +261,7 @@ async fn a_crash_during_a_purge_is_no_loss_and_the_purge_resumes() {
 }
 
 #[tokio::test]
-async fn removal_and_erasure_wait_for_a_member_that_was_never_seen() {
+async fn removal_and_erasure_reach_a_member_that_was_never_seen() {
     let [mut a, mut b] = crate::collections::sites::sites(["a", "b"]).await;
     let collections = json!([{"name": "c", "members": ["a", "b"], "resolve": {"tags": "union"}}]);
     for site in [&mut a, &mut b] {
@@ -270,35 +270,14 @@ async fn removal_and_erasure_wait_for_a_member_that_was_never_seen() {
     }
     a.start().await;
     a.ok("PUT", ADA, json!({"properties": {"tags": ["x"]}})).await;
-    let remove = json!({"remove": {"tags": ["x"]}});
-    let (removal, erasure) = tokio::join!(a.send("PATCH", ADA, remove.clone()), a.send("DELETE", ERASE, Value::Null));
-    for refusal in [removal, erasure] {
-        assert!(refusal.status == 409 && refusal.body.contains("'b' has not reported"), "{}", refusal.body);
-    }
-    b.start().await;
-    eventually!(SOON, "the removal to be accepted", a.send("PATCH", ADA, remove.clone()).await.status == 200);
-    b.wait_for_entity("c", "ada", json!({"tags": []})).await;
-    finish([a, b]).await;
-}
+    a.ok("PATCH", ADA, json!({"remove": {"tags": ["x"]}})).await;
+    let other = "/collections/c/entities/bob";
+    a.ok("PUT", other, json!({"properties": {"tags": ["y"]}})).await;
+    assert_eq!(a.ok("DELETE", &format!("{other}?erase=true"), Value::Null).await["pending"], json!(["b"]));
 
-#[tokio::test]
-async fn the_version_of_a_member_outlasts_a_crash_right_after_its_first_connection() {
-    for writer in 0..2 {
-        let mut both = crate::collections::sites::sites(["a", "b"]).await;
-        for site in &mut both {
-            common::expect_restarts(site);
-            site.configure(
-                json!({"collections": [{"name": "c", "members": ["a", "b"], "resolve": {"tags": "union"}}]}),
-            );
-            site.start().await;
-        }
-        both[writer].ok("PUT", ADA, json!({"properties": {"tags": ["x"]}})).await;
-        both[1 - writer].wait_for_entity("c", "ada", json!({"tags": ["x"]})).await;
-        let [mut a, mut b] = both;
-        a.rhio.kill();
-        b.rhio.kill();
-        a.start().await;
-        assert_eq!(a.ok("PATCH", ADA, json!({"remove": {"tags": ["x"]}})).await["properties"], json!({"tags": []}));
-        finish([a]).await;
-    }
+    b.start().await;
+    b.wait_for_entity("c", "ada", json!({"tags": []})).await;
+    eventually!(SOON, "its confirmation", a.get("/collections/c/erasures/bob").await["pending"] == json!([]));
+    assert_eq!(b.send("GET", other, Value::Null).await.status, 404);
+    finish([a, b]).await;
 }

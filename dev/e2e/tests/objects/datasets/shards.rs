@@ -7,10 +7,10 @@ use common::s3_proxy::{Asked, Fate, Response, S3Proxy};
 use rhio_core::id::PublicKey;
 use rhio_core::objects::shard::Shard;
 use rhio_core::wire::CloseCode;
-use rhio_net::protocol::{Version, shard};
+use rhio_net::protocol::shard;
 use rhio_net::stream::{self, StreamError};
 use serde_json::{Value, json};
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, Node, eventually};
 
 const TOKEN: &str = "sesame-0123456789";
 
@@ -175,18 +175,16 @@ async fn members_keep_two_copies_and_hand_them_over_without_the_author() {
 #[ignore = "needs versitygw: make test-all"]
 async fn a_copy_stays_until_a_new_member_has_it_intact_and_deletes_are_allowed() {
     let [mut a, mut b, mut c] = group([("a", Kind::Folder), ("b", Kind::Versity), ("c", Kind::Folder)]).await;
-    let (old, outsider) = (Peer::up_to(Version::V1, &b).await, Peer::beside(&b).await);
-    let (of_b, of_c, of_old) = (key_of(&b), key_of(&c), old.public_key().parse().unwrap());
+    let outsider = Peer::beside(&b).await;
+    let (of_b, of_c) = (key_of(&b), key_of(&c));
     let (alone, both) = (Shard::new([of_b], 1), Shard::new([of_b, of_c], 1));
     let moving = keys_where("moves/", 3, |key| both.owns(&of_c, key));
     let objects = [moving.clone(), keys_where("stays/", 3, |key| both.owns(&of_b, key))].concat();
     for key in &objects {
         put(&a, "out", key, text(key)).await;
     }
-    let mut known = [old.as_node(), outsider.as_node()];
-    known.iter_mut().for_each(|node| node.endpoints.clear());
-    a.rhio.rewrite_config(|config| config.nodes.push(known[0].clone()));
-    b.rhio.rewrite_config(|config| config.nodes.extend(known));
+    let known = Node { endpoints: Vec::new(), ..outsider.as_node() };
+    b.rhio.rewrite_config(|config| config.nodes.push(known));
     let endpoint = b.rhio.config.s3.as_ref().unwrap().endpoint.clone();
     let proxy = S3Proxy::between(&mut b, &endpoint).await;
     // Its deletes go through the journal.
@@ -202,18 +200,15 @@ async fn a_copy_stays_until_a_new_member_has_it_intact_and_deletes_are_allowed()
     let connection = outsider.dial(&b).await;
     for bucket in ["out", "other"] {
         let version = json!({"key": objects[0], "hash": blake3::hash(text(&objects[0]).as_bytes()).to_string()});
-        let request = json!({"author": key_of(&a), "bucket": bucket, "verify": true, "objects": [version]});
+        let request = json!({"author": key_of(&a), "bucket": bucket, "prefix": "", "verify": true, "needs_probe": false, "objects": [version]});
         let (mut writer, mut reader) = stream::open(&connection).await.unwrap();
         writer.send_extension(shard::REQUEST, request.to_string().as_bytes()).await.unwrap();
         let response = tokio::time::timeout(SOON, reader.next_extension(shard::RESPONSE, 1024)).await.unwrap();
         assert!(matches!(response, Err(StreamError::Closed(CloseCode::Refused))), "{response:?}");
     }
-    let connections = [connection, old.dial(&b).await];
-    configure(&mut b, &Shard::new([of_old], 1));
-    waits_with(&b, objects.len(), "shard-member-too-old").await;
     configure(&mut b, &Shard::new([outsider.public_key().parse().unwrap()], 1));
     waits_with(&b, objects.len(), "shard-access-denied").await;
-    connections.iter().for_each(|connection| connection.close(CloseCode::Done));
+    connection.close(CloseCode::Done);
     b.rhio.config.nodes.truncate(2);
 
     // `c` has never met the author.

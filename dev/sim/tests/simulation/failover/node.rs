@@ -63,7 +63,7 @@ impl Node {
         let local = self.consumers[consumer].as_ref()?;
         let site = roles::ConsumerAtSite {
             role: self.ownership.role(name(consumer), local.is_paused),
-            term: Some(self.ownership.term(name(consumer))),
+            term: self.ownership.term(name(consumer)),
             is_unused: !local.has_delivered && local.delivered <= self.stream.evicted,
         };
         let in_flight = local.ack_pending.len();
