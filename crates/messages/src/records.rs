@@ -87,11 +87,6 @@ pub(crate) fn sent(log: &LogDescriptor, peer: PublicKey, subjects: &SubscribedSu
     StateSubject::Sent { stream: log.incarnation(), log: log.id(), peer, subjects: key(&subjects.id()) }
 }
 
-/// What a queue's log in the old format 1 lists. That applies to all subscribers, so the subject has the author's key.
-pub(crate) fn sent_in_format1(log: &LogDescriptor) -> StateSubject {
-    StateSubject::Sent { stream: log.incarnation(), log: log.id(), peer: log.author, subjects: key("") }
-}
-
 /// The [`StoredPosition`] up to which a subscription with this filter may have skipped messages of a log's stream.
 pub(crate) fn skipped(log: &LogDescriptor, filter: &Filter) -> StateSubject {
     StateSubject::Skipped(key(&format!("{} {filter}", log.incarnation())))

@@ -12,6 +12,7 @@
 //! | `inventory` | queries across logs and subjects |
 //! | `records` | generic records, of which only the last version counts |
 //! | `metadata` | the records that have a type or format of their own |
+//! | `migration` | what a migration needs to read, move and purge the messages of other formats |
 //!
 //! They build subjects and decode payloads. `stream` sends the requests.
 
@@ -28,11 +29,11 @@ pub mod catalog_sizes;
 pub mod contents;
 mod descriptors;
 mod error;
-pub mod format1;
 mod ingest_limit;
 mod inventory;
 mod logs;
 mod metadata;
+mod migration;
 mod records;
 mod reserve;
 mod shared_read;
@@ -41,7 +42,6 @@ pub mod stream_replicas;
 pub mod subject;
 
 pub use error::StateError;
-use format1::Format1Logs;
 pub use ingest_limit::IngestLimit;
 use ingest_limit::IngestProbe;
 pub use inventory::Checkpoint;
@@ -51,14 +51,13 @@ use reserve::Reserve;
 pub use rhio_core::messages::subscriber::overlap::SubscriptionScope;
 use shared_read::SharedReads;
 use stream::StateStream;
+pub use stream::{FirstStored, StateMessage};
 
 /// One node's view of the state stream. Clones share their caches.
 #[derive(Clone, Debug)]
 pub struct StateStore {
     pub(crate) stream: StateStream,
     pub(crate) node: PublicKey,
-    /// The logs in the first release's format that have been read so far.
-    format1: Arc<Format1Logs>,
     /// Whether a log in an unsupported format was reported.
     has_warned_of_format: Arc<AtomicBool>,
     /// Every entry reads its author's descriptors when it starts.
@@ -73,7 +72,6 @@ impl StateStore {
         Ok(Self {
             stream: StateStream::open(client, config, node).await?,
             node,
-            format1: Arc::default(),
             has_warned_of_format: Arc::default(),
             descriptor_reads: Arc::default(),
             ingest_probe: Arc::default(),

@@ -3,13 +3,12 @@
 
 use std::ops::ControlFlow;
 
-use rhio_core::id::{LogId, PublicKey};
+use rhio_core::id::PublicKey;
 use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::objects::publisher::resume::Commits;
 pub use rhio_nats::state::LogSubject;
 use rhio_nats::state::{StateError, StateReader, StateStore};
-use rhio_replication::logs::format1::Converter;
 use serde::{Deserialize, Serialize};
 
 /// Called with the operations of each commit that is read.
@@ -18,8 +17,6 @@ pub type Observer<'a> = Box<dyn Fn(&[Operation]) + Send + Sync + 'a>;
 pub struct CatalogReader<'a> {
     reader: StateReader,
     state: &'a StateStore,
-    /// Set for a catalog in format 1, which earlier releases wrote.
-    converter: Option<Converter>,
     observer: Observer<'a>,
 }
 
@@ -27,12 +24,10 @@ impl<'a> CatalogReader<'a> {
     /// Starts at the first commit.
     pub async fn begin(
         state: &'a StateStore,
-        log: LogId,
         subject: &LogSubject,
         observer: Observer<'a>,
     ) -> Result<Self, StateError> {
-        let converter = state.is_format1(log).then(|| Converter::new(log));
-        Ok(Self { reader: state.read(subject, 1).await?, state, converter, observer })
+        Ok(Self { reader: state.read(subject, 1).await?, state, observer })
     }
 
     /// Starts after the state stream's sequence `seq`, for which [`head_at`] has found a commit.
@@ -42,21 +37,12 @@ impl<'a> CatalogReader<'a> {
         seq: u64,
         observer: Observer<'a>,
     ) -> Result<Self, StateError> {
-        Ok(Self { reader: state.read(subject, seq + 1).await?, state, converter: None, observer })
+        Ok(Self { reader: state.read(subject, seq + 1).await?, state, observer })
     }
 }
 
-/// The last operation of the log's commit at the state stream's sequence `seq`, if there is one. `None` for a catalog in
-/// format 1, which can be converted only from its start.
-pub async fn head_at(
-    state: &StateStore,
-    log: LogId,
-    subject: &LogSubject,
-    seq: u64,
-) -> Result<Option<Head>, StateError> {
-    if state.is_format1(log) {
-        return Ok(None);
-    }
+/// The last operation of the log's commit at the state stream's sequence `seq`, if there is one.
+pub async fn head_at(state: &StateStore, subject: &LogSubject, seq: u64) -> Result<Option<Head>, StateError> {
     let Some(stored) = state.first(subject, seq).await?.filter(|stored| stored.seq == seq) else { return Ok(None) };
     Ok(stored.operations(state)?.last().map(Operation::head))
 }
@@ -90,7 +76,7 @@ impl StoredHistory<'_> {
     ) -> Result<Option<EntryCursor>, StateError> {
         let state = self.state;
         let mut logs = state.bucket_logs(self.author, self.bucket).await?;
-        logs.retain(|log| log.epoch >= from.epoch && !state.is_format1(log.id()));
+        logs.retain(|log| log.epoch >= from.epoch);
         for log in logs {
             let start = EntryCursor { epoch: log.epoch, ..EntryCursor::default() };
             let mut cursor = if log.epoch == from.epoch { from } else { start };
@@ -118,10 +104,7 @@ impl Commits for CatalogReader<'_> {
         // Buffered commits are ready at once, and a long replay must remain cancellable.
         tokio::task::yield_now().await;
         let Some(stored) = self.reader.next().await? else { return Ok(None) };
-        let operations = match &mut self.converter {
-            Some(converter) => stored.operations_with(self.state, |raw| converter.convert(raw))?,
-            None => stored.operations(self.state)?,
-        };
+        let operations = stored.operations(self.state)?;
         (self.observer)(&operations);
         Ok(Some((stored.seq, operations)))
     }

@@ -28,6 +28,8 @@ pub const VERSION: u8 = 2;
 pub const MAX_HEADER_LEN: usize = 512;
 /// Maximum encoded operation length, in bytes.
 pub const MAX_OPERATION_LEN: usize = 3 + MAX_HEADER_LEN + MAX_BODY_LEN;
+/// Stands in for the signature of an operation that a migration has rewritten. It never verifies.
+pub const NO_SIGNATURE: [u8; 64] = [0; 64];
 
 /// Why bytes are not a valid operation, or not the next one.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
@@ -131,6 +133,7 @@ pub struct Operation {
     author: PublicKey,
     log: LogId,
     body: Body,
+    is_signed: bool,
     raw: Bytes,
 }
 
@@ -166,6 +169,7 @@ impl Operation {
             author: key.verifying_key().into(),
             log,
             body,
+            is_signed: true,
             raw: raw.freeze(),
         }
     }
@@ -215,6 +219,7 @@ impl Operation {
             author: header.verifying_key.into(),
             log: header.extensions.log,
             body: Body::decode(body)?,
+            is_signed: header.signature.as_ref().is_some_and(|signature| signature.to_bytes() != NO_SIGNATURE),
             raw,
         };
         Ok((header, operation))
@@ -248,6 +253,12 @@ impl Operation {
     /// The signer.
     pub fn author(&self) -> PublicKey {
         self.author
+    }
+
+    /// `false` for a stored operation with [`NO_SIGNATURE`]. It shows this node what was replicated, but proves nothing
+    /// to another, so it must not leave the state stream.
+    pub fn is_signed(&self) -> bool {
+        self.is_signed
     }
 
     /// The log that it belongs to.

@@ -77,7 +77,7 @@ impl Instance {
         addresses: Option<watch::Sender<Vec<SocketAddr>>>,
     ) -> Self {
         let overview = &host.overview;
-        let Connection { client, state } = clients.nats.clone();
+        let Connection { client, state, .. } = clients.nats.clone();
         // Before the router starts, so that it sends nothing without the limit.
         let send_rate = SendRate::new(endpoint.network.clone(), Arc::clone(overview), config);
         let network = endpoint.network.clone();

@@ -1,4 +1,5 @@
-//! Connects to NATS and opens the state stream: with retries at startup, and once to test new settings.
+//! Connects to NATS and opens the state stream: with retries at startup, and once to test new settings. Migrates the
+//! state of earlier releases.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use rhio_nats::client::Client;
 use rhio_nats::client::connect::{ConnectError, ConnectSettings, connect};
 use rhio_nats::client::inspector::AccountInspector;
 use rhio_nats::connection::version;
-use rhio_nats::lease::fence;
-use rhio_nats::state::StateStore;
+use rhio_nats::lease::{Lease, fence};
+use rhio_nats::state::{StateError, StateStore};
 use rhio_router::Diagnostic;
 use tracing::{debug, error, info, warn};
 
@@ -26,15 +27,25 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most streams that are tested at once.
 const MAX_STREAM_TESTS: usize = 32;
+/// How often a migration checks that the process still leads.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A client and the state stream behind it.
 #[derive(Clone)]
 pub struct Connection {
     pub client: Client,
     pub state: Arc<StateStore>,
+    /// Whether the state stream had an old format when it was opened. If not, a takeover need not look again.
+    had_old_format: bool,
 }
 
 impl Connection {
+    async fn open(client: &Client, config: &rhio_config::Nats, me: PublicKey) -> Result<Self, StateError> {
+        let state = StateStore::open(client, &config.state, me).await?;
+        let had_old_format = Box::pin(rhio_migrate::is_needed(&state)).await?;
+        Ok(Self { client: client.clone(), state: Arc::new(state), had_old_format })
+    }
+
     /// Retries until it succeeds. A wrong password is retried too: it may be corrected on the server.
     /// With `fail_fast`, it fails if the first attempt cannot use a file that the settings name.
     pub async fn wait_for(
@@ -57,14 +68,34 @@ impl Connection {
         checks.record(&Subject::Nats, Ok(()));
         let mut retry = Retry::new(checks, Subject::State);
         loop {
-            match StateStore::open(&client, &config.state, me).await {
-                Ok(state) => return Ok(Self { client, state: Arc::new(state) }),
-                Err(failure) => {
-                    let diagnostic = Diagnostic::from(&failure);
-                    let message = format!("{diagnostic}; {}", diagnostic.remedy());
-                    retry.after(diagnostic, message).await;
-                }
+            match Self::open(&client, config, me).await {
+                Ok(connection) => return Ok(connection),
+                Err(failure) => retry.after_state_error(&failure).await,
             }
+        }
+    }
+
+    /// Brings the state stream to the current format, and retries while the lease lasts. Returns whether it has that
+    /// format. Only the leader may call it, because a leader of an earlier release reads the old format in place.
+    pub async fn migrate(&self, lease: &Lease, checks: &Checks) -> bool {
+        if !self.had_old_format {
+            return true;
+        }
+        let mut retry = Retry::new(checks, Subject::State);
+        let migrating = async {
+            while let Err(failure) = Box::pin(rhio_migrate::run(&self.client, &self.state)).await {
+                retry.after_state_error(&failure).await;
+            }
+        };
+        let expiry = async {
+            while lease.is_held() {
+                tokio::time::sleep(LEASE_POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = expiry => false,
+            () = migrating => true,
         }
     }
 
@@ -78,8 +109,7 @@ impl Connection {
                     found.map_err(|error| format!("stream '{name}': {}", Diagnostic::from(&error)))?;
                 }
             }
-            let state = StateStore::open(&client, &config.state, me).await;
-            Ok(Self { client, state: Arc::new(state.map_err(|error| Diagnostic::from(&error).to_string())?) })
+            Self::open(&client, config, me).await.map_err(|error| Diagnostic::from(&error).to_string())
         };
         let outcome = tokio::time::timeout(TEST_TIMEOUT, attempt).await;
         outcome.unwrap_or_else(|_| Err(format!("timed out after {} s", TEST_TIMEOUT.as_secs())))
@@ -120,6 +150,12 @@ impl<'a> Retry<'a> {
     fn new(checks: &'a Checks, subject: Subject) -> Self {
         let throttle = Throttle::new(REPEAT);
         Self { checks, subject, backoff: rhio_router::backoff(), last_error: String::new(), throttle }
+    }
+
+    async fn after_state_error(&mut self, failure: &StateError) {
+        let diagnostic = Diagnostic::from(failure);
+        let message = format!("{diagnostic}; {}", diagnostic.remedy());
+        self.after(diagnostic, message).await;
     }
 
     async fn after(&mut self, diagnostic: Diagnostic, message: String) {

@@ -268,7 +268,7 @@ impl Node {
         summary::expect(&self.overview.checks, config);
         replica.sync(config, &self.clients).await?;
         if restarts || self.checks.is_none() {
-            let Connection { client, state } = self.clients.nats.clone();
+            let Connection { client, state, .. } = self.clients.nats.clone();
             let poll_interval = config.s3.as_ref().and_then(|s3| s3.poll_interval);
             let needed = Dependencies { client, state, buckets: self.clients.buckets.clone(), poll_interval };
             self.checks = Some(AbortOnDropHandle::new(tokio::spawn(checks::run(needed, self.overview.checks.clone()))));

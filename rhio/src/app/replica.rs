@@ -104,6 +104,10 @@ impl Replica {
             instance.reconcile(config);
             return Ok(());
         }
+        if !clients.nats.migrate(&lease, &self.host.overview.checks).await {
+            // The term has ended, so the election reports another role next.
+            return Ok(());
+        }
         let endpoint = self.port.endpoint().await?;
         let is_takeover = self.term.replace(lease.term()).is_none();
         if let Some(me) = &self.identity {

@@ -15,9 +15,6 @@ use rhio_core::messages::queue::{LogOffset, SubscriberAck};
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::subject::{StatePattern, StateSubject};
 use rhio_nats::state::{RecordHandle, StateError, StateStore};
-use rhio_net::connection::Connection;
-use rhio_net::protocol::{receipts, skipped};
-use rhio_replication::logs::format1;
 use rhio_replication::server::PreparedBatch;
 use tokio::sync::{Mutex, watch};
 use tracing::debug;
@@ -28,44 +25,6 @@ use crate::{Context, Publication, records};
 /// The number of write conflicts after which the pull ends. Another pull of the same subscriber causes them.
 const MAX_CONFLICTS: u32 = 8;
 
-pub(super) struct Request<'a> {
-    pub peer: PublicKey,
-    pub connection: &'a Connection,
-    pub next: OpSeq,
-    pub wanted: Option<RequestedPayloads>,
-}
-
-/// Records what a queue's logs in the old storage format 1 list, before a new log replaces them.
-///
-/// The new log lists the messages in flight again, and subscribers pass them by their watermarks. Format 1 had no
-/// replicas and no skips, so a subscriber was sent every listed message below its watermark.
-pub(super) async fn inherit_format1(
-    cx: &Context,
-    publication: &Publication,
-    source: &SourceStream,
-) -> Result<(), StateError> {
-    if !source.is_queue() {
-        return Ok(());
-    }
-    for log in cx.state.descriptors_with_format1(cx.me, |log| cx.state.is_format1(log.id())).await? {
-        let is_ours = log.source().is_some_and(|of| of.stream == publication.stream && of.filter == publication.filter);
-        let Some(mut listed) = Sent::new(&log).filter(|_| is_ours) else { continue };
-        let (handle, None) = cx.state.record::<Sent>(&records::sent_in_format1(&log)).await? else { continue };
-        let mut commits = cx.state.read(&cx.state.own_subject(log.id()), 1).await?;
-        while let Some(commit) = commits.next().await? {
-            for operation in format1::operations(&cx.state, &commit)? {
-                listed.add_listed(&operation, source.range().0);
-            }
-        }
-        match cx.state.write_record(handle, &listed).await {
-            // Purging the old log frees storage.
-            Err(error) if is_full(&error) => debug!(%error, "failed to record what a format 1 log lists"),
-            written => written?,
-        }
-    }
-    Ok(())
-}
-
 pub(super) struct SentStore {
     state: Arc<StateStore>,
     source: SourceStream,
@@ -73,8 +32,6 @@ pub(super) struct SentStore {
     wanted: RequestedPayloads,
     /// No other node can have forwarded the log, so the subscriber got all that it has of it from this node.
     is_only_subscriber: bool,
-    /// For a subscriber that cannot report skipped messages: where this pull started. Earlier ones need a receipt.
-    trusted_from: Option<LogOffset>,
     subject: StateSubject,
     handle: Mutex<RecordHandle>,
     current: watch::Sender<Arc<Sent>>,
@@ -89,9 +46,9 @@ impl SentStore {
         publication: &Publication,
         log: &LogDescriptor,
         source: &SourceStream,
-        request: Request<'_>,
+        peer: PublicKey,
+        wanted: Option<RequestedPayloads>,
     ) -> Result<Option<Self>, StateError> {
-        let Request { peer, connection, next, wanted } = request;
         let Some((wanted, empty)) = wanted.zip(Sent::new(log)).filter(|_| source.is_queue()) else { return Ok(None) };
         let subject = records::sent(log, peer, &wanted.subjects);
         let mut has_other_subscribers = false;
@@ -112,17 +69,13 @@ impl SentStore {
                 (mut handle, Some(sent)) if !is_served && sent.is_superseded(log, source.range().0) => {
                     cx.state.drop_record(&mut handle).await?;
                 }
-                // `inherit_format1` stores its records under this node's own key, because they apply to every
-                // subscriber. Of the messages that they list, this one was sent those up to its watermarks.
+                // A record under this node's own key applies to every subscriber. Of the messages that it lists,
+                // this one was sent those up to its watermarks.
                 (_, Some(listed)) if *other_peer == cx.me => earlier.push(Arc::new(listed.below_watermarks(&wanted))),
                 // What this subscription was sent from another log still counts: a watermark may withhold it now.
                 (_, sent) => earlier.extend(sent.filter(|_| is_same).map(Arc::new)),
             }
         }
-        // Some releases sign receipts but cannot report skipped messages. Only a receipt confirms their earlier pulls.
-        let needs_receipt = has_other_subscribers
-            && connection.supports(receipts::CAPABILITY).await
-            && !connection.supports(skipped::CAPABILITY).await;
         let (handle, current) = cx.state.record(&subject).await?;
         Ok(Some(Self {
             state: Arc::clone(&cx.state),
@@ -130,7 +83,6 @@ impl SentStore {
             peer,
             wanted,
             is_only_subscriber: !has_other_subscribers && !publication.is_shared(),
-            trusted_from: needs_receipt.then_some(LogOffset { epoch: log.epoch, operation: next }),
             subject,
             handle: Mutex::new(handle),
             current: watch::Sender::new(Arc::new(current.unwrap_or(empty))),
@@ -198,6 +150,6 @@ impl SentStore {
     pub fn acknowledged(&self, offset: LogOffset, skipped: Position) -> SubscriberAck {
         let sent = std::iter::once(&*self.current.borrow()).chain(&self.earlier).cloned().collect();
         let subjects = self.wanted.subjects.clone();
-        SubscriberAck { peer: self.peer, subjects, offset, skipped, trusted_from: self.trusted_from, sent }
+        SubscriberAck { peer: self.peer, subjects, offset, skipped, sent }
     }
 }

@@ -76,15 +76,14 @@ impl StateStore {
         Ok(logs.values().map(|(first, last)| last.0 - first.0 + 1).sum())
     }
 
-    /// Up to `max` operations of a log that follow operation `after`, in order. Empty if none is stored.
+    /// Up to `max` operations of a log that follow operation `after`, in order. Empty if no signed one is stored.
     pub async fn operations(&self, log: LogId, after: Option<OpSeq>, max: usize) -> Result<Vec<Operation>, StateError> {
         let from = after.map_or(OpSeq(0), OpSeq::next);
         let mut found = Vec::new();
         let Some(subject) = self.any_subject_of(log).await? else { return Ok(found) };
         let first = match self.find(&subject, from).await {
-            Ok(Some(first)) => first,
-            // A log in format 1 is a checkpoint only, and is never served.
-            Ok(None) | Err(StateError::Format { .. }) => return Ok(found),
+            Ok(Some(first)) if first.last_operation(self)?.is_signed() => first,
+            Ok(_) | Err(StateError::Format { .. }) => return Ok(found),
             Err(error) => return Err(error),
         };
         let mut reader = self.read(&subject, first.seq).await?;
@@ -112,7 +111,8 @@ impl StateStore {
         Ok(ids.collect())
     }
 
-    /// The checkpoints under a subscription's id: of every author and log, and under every node key.
+    /// The checkpoints under a subscription's id: of every author and log, and under every node key. Those in another
+    /// format are left out.
     pub async fn checkpoints(&self, subscription: &str) -> Result<Vec<Checkpoint>, StateError> {
         self.select_checkpoints(subscription, |_, _| true).await
     }
@@ -131,6 +131,7 @@ impl StateStore {
             }
             let subject = LogSubject(subject.of(node));
             let stored = match self.last(&subject).await {
+                Ok(Some(stored)) if matches!(stored.last_operation(self), Err(StateError::Format { .. })) => continue,
                 Ok(Some(stored)) => stored,
                 Ok(None) | Err(StateError::Format { .. }) => continue,
                 Err(error) => return Err(error),

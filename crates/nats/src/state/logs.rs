@@ -2,7 +2,6 @@
 //!
 //! A log's commits share a subject: one for the author's own log, and one for each subscription's copy of it.
 
-use bytes::Bytes;
 use rhio_core::id::{LogId, OpHash, OpSeq, PublicKey};
 use rhio_core::log::append::{PendingCommit, to_copy, to_own};
 use rhio_core::log::commit::Commit;
@@ -11,7 +10,7 @@ use rhio_core::log::operation::{Operation, OperationError};
 use rhio_core::messages::headers;
 use rhio_core::receipts::replay::CommitSummary;
 
-use super::stream::{StateMessage, StateStream};
+use super::stream::{FirstStored, StateMessage, StateStream};
 use super::subject::StateSubject;
 use super::{StateError, StateStore};
 use crate::read::range::RangeReader;
@@ -37,7 +36,10 @@ impl LogSubject {
 pub struct StoredCommit {
     /// Its sequence in the state stream.
     pub seq: u64,
-    /// When it was stored, in nanoseconds since the Unix epoch.
+    /// The sequence at which it was first stored, which orders the commits of different logs. It differs from `seq`
+    /// only if a migration has moved the commit.
+    pub first_seq: u64,
+    /// When it was first stored, in nanoseconds since the Unix epoch.
     pub time: u64,
     pub commit: Commit,
 }
@@ -45,20 +47,13 @@ pub struct StoredCommit {
 impl StoredCommit {
     fn decode(stream: &StateStream, message: StateMessage) -> Result<Self, StateError> {
         let commit = Commit::decode(message.payload).map_err(|error| stream.undecodable(message.seq, error))?;
-        Ok(Self { seq: message.seq, time: message.time, commit })
+        let first = message.moved_from.unwrap_or(FirstStored { seq: message.seq, time: message.time });
+        Ok(Self { seq: message.seq, first_seq: first.seq, time: first.time, commit })
     }
 
     /// Decodes the operations. They were verified before they were stored.
     pub fn operations(&self, state: &StateStore) -> Result<Vec<Operation>, StateError> {
-        self.operations_with(state, Operation::read_stored)
-    }
-
-    pub fn operations_with(
-        &self,
-        state: &StateStore,
-        read: impl FnMut(Bytes) -> Result<Operation, OperationError>,
-    ) -> Result<Vec<Operation>, StateError> {
-        let operations: Result<_, _> = self.commit.operations.iter().cloned().map(read).collect();
+        let operations: Result<_, _> = self.commit.operations.iter().cloned().map(Operation::read_stored).collect();
         operations.map_err(|error| self.invalid(state, error))
     }
 
@@ -67,7 +62,7 @@ impl StoredCommit {
         Operation::read_stored(raw).map_err(|error| self.invalid(state, error))
     }
 
-    pub(super) fn last_operation(&self, state: &StateStore) -> Result<Operation, StateError> {
+    pub fn last_operation(&self, state: &StateStore) -> Result<Operation, StateError> {
         let raw = self.commit.operations.last().cloned().unwrap_or_default();
         Operation::read_stored(raw).map_err(|error| self.invalid(state, error))
     }
@@ -81,15 +76,13 @@ impl StoredCommit {
 }
 
 impl StateStore {
-    /// The subject of one of this node's own logs. `stored_id` differs from `log` only in an older storage format.
+    /// The subject of one of this node's own logs.
     pub fn own_subject(&self, log: LogId) -> LogSubject {
-        let log = self.stored_id(log);
         LogSubject(StateSubject::Operations { author: self.node, log, subscription: None }.of(self.node))
     }
 
     /// The subject of a subscription's copy of another author's log.
     pub fn copy_subject(&self, author: PublicKey, log: LogId, subscription: &str) -> LogSubject {
-        let log = self.stored_id(log);
         LogSubject(StateSubject::Operations { author, log, subscription: Some(subscription.to_owned()) }.of(self.node))
     }
 

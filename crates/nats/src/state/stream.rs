@@ -15,6 +15,7 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
+use rhio_core::messages::headers;
 use rhio_core::settings::nats;
 use rhio_core::subject::Filter;
 use tokio::time::{Instant, sleep};
@@ -42,25 +43,51 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 const CREATION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Where and when a message was stored before a migration moved it. A header keeps both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FirstStored {
+    pub seq: u64,
+    /// In nanoseconds since the Unix epoch.
+    pub time: u64,
+}
+
+impl FirstStored {
+    pub(super) const HEADER: &str = "X-Rhio-First-Stored";
+
+    pub(super) fn encode(self) -> String {
+        format!("{} {}", self.seq, self.time)
+    }
+
+    fn decode(header: &[u8]) -> Option<Self> {
+        let (seq, time) = str::from_utf8(header).ok()?.split_once(' ')?;
+        Some(Self { seq: seq.parse().ok()?, time: time.parse().ok()? })
+    }
+}
+
 /// A stored message. Ordered by sequence.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct StateMessage {
+pub struct StateMessage {
     pub seq: u64,
     /// When it was stored, in nanoseconds since the Unix epoch.
     pub time: u64,
+    /// Set if a migration has moved it.
+    pub moved_from: Option<FirstStored>,
     pub payload: Bytes,
 }
 
 impl StateMessage {
     /// Copies the payload, which would otherwise keep the connection's read buffer alive.
-    pub fn copy_of(message: &ScannedMessage) -> Self {
-        Self { seq: message.seq, time: message.time, payload: Bytes::copy_from_slice(&message.payload) }
+    pub(crate) fn copy_of(message: &ScannedMessage) -> Self {
+        let moved_from = headers::get(&message.headers, FirstStored::HEADER).and_then(FirstStored::decode);
+        Self { seq: message.seq, time: message.time, moved_from, payload: Bytes::copy_from_slice(&message.payload) }
     }
 }
 
 impl From<StreamMessage> for StateMessage {
     fn from(message: StreamMessage) -> Self {
-        Self { seq: message.sequence, time: unix_nanos(message.time), payload: message.payload }
+        let header = message.headers.get(FirstStored::HEADER);
+        let moved_from = header.and_then(|header| FirstStored::decode(header.as_str().as_bytes()));
+        Self { seq: message.sequence, time: unix_nanos(message.time), moved_from, payload: message.payload }
     }
 }
 

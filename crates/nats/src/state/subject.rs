@@ -8,7 +8,6 @@
 //! | `ops.<node>.<log>` | an own log: commits of one operation each |
 //! | `ops.<author>.<log>.<subscription>` | a subscription's copy of a log: commits, of which the last is the checkpoint |
 //! | `log.<author>.<log>` | the log's descriptor: its author, its start time, and its stream or bucket |
-//! | `catalog.<author>.<log>` | a bucket log's descriptor in [format 1](super::format1); no longer written |
 //! | `filter.<stream>.<created>.<subscription>` | a filter under which this incarnation of a destination stream is or was written |
 //! | `alias.<key>` | JSON: the id of a source or destination stream whose `Created` time has changed |
 //! | `returned.<key>` | JSON: where a publication's stream holds messages that a failback has copied back |
@@ -66,10 +65,6 @@ pub enum StateSubject {
         subscription: Option<String>,
     },
     Descriptor {
-        author: PublicKey,
-        log: LogId,
-    },
-    Format1Catalog {
         author: PublicKey,
         log: LogId,
     },
@@ -142,7 +137,7 @@ pub enum StateSubject {
     Blob(BlobHash),
 }
 
-fn prefix(node: impl Display) -> String {
+pub(super) fn prefix(node: impl Display) -> String {
     format!("$RHIO.{node}")
 }
 
@@ -154,7 +149,6 @@ impl StateSubject {
             Self::Operations { author, log, subscription: None } => format!("{prefix}.ops.{author}.{log}"),
             Self::Operations { author, log, subscription: Some(id) } => format!("{prefix}.ops.{author}.{log}.{id}"),
             Self::Descriptor { author, log } => format!("{prefix}.log.{author}.{log}"),
-            Self::Format1Catalog { author, log } => format!("{prefix}.catalog.{author}.{log}"),
             Self::Filter { stream, created, subscription: id } => format!("{prefix}.filter.{stream}.{created}.{id}"),
             Self::Alias(key) => format!("{prefix}.alias.{key}"),
             Self::Returned(key) => format!("{prefix}.returned.{key}"),
@@ -213,7 +207,6 @@ impl StateSubject {
                 subscription: Some(id.to_owned()),
             },
             ["log", author, log] => Self::Descriptor { author: author.parse().ok()?, log: log.parse().ok()? },
-            ["catalog", author, log] => Self::Format1Catalog { author: author.parse().ok()?, log: log.parse().ok()? },
             ["filter", stream, created, id] => {
                 Self::Filter { stream: stream.to_owned(), created: created.parse().ok()?, subscription: id.to_owned() }
             }
@@ -282,7 +275,6 @@ pub enum StatePattern {
         log: LogId,
     },
     Descriptors(PublicKey),
-    Format1Catalogs(PublicKey),
     /// The filters of one incarnation of a destination stream.
     Filters {
         stream: String,
@@ -317,7 +309,6 @@ impl StatePattern {
             Self::CopiesOf(log) => format!("{prefix}.ops.*.{log}.*"),
             Self::Copies { author, log } => format!("{prefix}.ops.{author}.{log}.*"),
             Self::Descriptors(author) => format!("{prefix}.log.{author}.*"),
-            Self::Format1Catalogs(author) => format!("{prefix}.catalog.{author}.*"),
             Self::Filters { stream, created } => format!("{prefix}.filter.{stream}.{created}.*"),
             Self::Destinations(stream) => format!("{prefix}.filter.{stream}.*.*"),
             Self::Checkpoints(subscription) => format!("{prefix}.ops.*.*.{subscription}"),
@@ -402,7 +393,6 @@ mod tests {
                 StateSubject::Filter { stream: "S".to_owned(), created: 17, subscription: id() },
                 format!("filter.S.17.{}", id()),
             ),
-            (StateSubject::Format1Catalog { author, log }, format!("catalog.{author}.{log}")),
             (StateSubject::Alias(id()), format!("alias.{}", id())),
             (StateSubject::Returned(id()), format!("returned.{}", id())),
             (StateSubject::Drained(id()), format!("drained.{}", id())),

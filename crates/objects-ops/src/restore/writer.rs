@@ -51,7 +51,6 @@ pub(super) fn own_catalog(cx: &Context, subscription: &BucketSubscription) -> Op
 /// An epoch in the state stream.
 #[derive(Clone, Copy)]
 struct Source<'a> {
-    log: LogId,
     epoch: u64,
     subject: &'a LogSubject,
 }
@@ -133,7 +132,7 @@ impl Writer<'_> {
             let is_aging = is_superseded && now_millis().saturating_sub(known.oldest) > MAX_AGE_MS;
             let mut cursor = if is_aging { Cursor::start() } else { known };
             if cursor.next < end {
-                let source = Source { log: log.log, epoch: log.descriptor.epoch, subject: &log.subject };
+                let source = Source { epoch: log.descriptor.epoch, subject: &log.subject };
                 self.append(&journal, source, &mut cursor).await?;
             }
             self.cursors.insert(log.log, cursor);
@@ -148,7 +147,7 @@ impl Writer<'_> {
             None => self.find_end(&journal, own.descriptor.epoch).await?,
         };
         if own.head.is_some_and(|head| head.seq.0 >= cursor.next) {
-            let source = Source { log: own.log, epoch: own.descriptor.epoch, subject: &own.subject };
+            let source = Source { epoch: own.descriptor.epoch, subject: &own.subject };
             self.append(&journal, source, &mut cursor).await?;
         }
         self.cursors.insert(own.log, cursor);
@@ -175,10 +174,10 @@ impl Writer<'_> {
     async fn append(&self, journal: &Journal<'_>, log: Source<'_>, cursor: &mut Cursor) -> Result<()> {
         let state = &*self.cx.state;
         // The state stream may have been rebuilt since.
-        let head = catalog_reader::head_at(state, log.log, log.subject, cursor.state_seq.max(1)).await?;
+        let head = catalog_reader::head_at(state, log.subject, cursor.state_seq.max(1)).await?;
         let mut reader = match head.filter(|head| head.seq.0 < cursor.next) {
             Some(_) => CatalogReader::after(state, log.subject, cursor.state_seq, Box::new(|_| ())).await?,
-            None => CatalogReader::begin(state, log.log, log.subject, Box::new(|_| ())).await?,
+            None => CatalogReader::begin(state, log.subject, Box::new(|_| ())).await?,
         };
         let mut pending: Vec<Operation> = Vec::new();
         let mut pending_seq = 0;

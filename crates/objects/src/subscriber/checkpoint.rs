@@ -63,12 +63,25 @@ impl<'a> StoredCatalogs<'a> {
         self.state.copy_subject(self.subscription.author, log, &self.id)
     }
 
-    /// Offers a copy to peers, unless it is in format 1 of earlier releases, which they cannot verify.
+    /// Offers a copy to peers, unless it is unsigned.
     pub(crate) fn advertise(&self, copy: &CatalogCopy) {
-        if !self.state.is_format1(copy.log()) {
+        if !self.subscription.catalog_copies.unsigned().contains(&copy.descriptor) {
             let end = Tail { head: copy.chain.head(), through: Position::default(), total: copy.chain.total() };
             self.subscription.catalog_copies.register(&copy.descriptor, &self.subject(copy.log()), end);
         }
+    }
+
+    /// Those of `logs` whose copies are not [signed](Operation::is_signed).
+    async fn unsigned(&self, logs: Vec<LogDescriptor>) -> Result<Vec<LogDescriptor>, SubscribeError> {
+        let mut unsigned = Vec::new();
+        for log in logs {
+            if let Some(last) = self.state.last(&self.subject(log.id())).await?
+                && !last.last_operation(self.state)?.is_signed()
+            {
+                unsigned.push(log);
+            }
+        }
+        Ok(unsigned)
     }
 
     /// Describes a stored copy. Of its commits, this reads only the last.
@@ -79,7 +92,7 @@ impl<'a> StoredCatalogs<'a> {
         let commits = state.count_commits(&subject).await?;
         let last = state.last(&subject).await?;
         let state_seq = last.as_ref().map_or(0, |last| last.seq);
-        let head = match last.filter(|_| !state.is_format1(log)) {
+        let head = match last {
             Some(last) => last.operations(state)?.last().map(Operation::head),
             None => None,
         };
@@ -147,7 +160,7 @@ impl<'a> IndexedLogs<CatalogReader<'a>, SubscribeError> for StoredCatalogs<'a> {
     }
 
     async fn head_at(&self, log: LogId, seq: u64) -> Result<Option<Head>, SubscribeError> {
-        Ok(catalog_reader::head_at(self.state, log, &self.subject(log), seq).await?)
+        Ok(catalog_reader::head_at(self.state, &self.subject(log), seq).await?)
     }
 
     async fn read_after(&self, log: &LogDescriptor, seq: u64) -> Result<CatalogReader<'a>, SubscribeError> {
@@ -174,12 +187,12 @@ impl<'a> CatalogCopies for StoredCatalogs<'a> {
     }
 
     async fn read(&self, log: &LogDescriptor) -> Result<CatalogReader<'a>, SubscribeError> {
-        Ok(CatalogReader::begin(self.state, log.id(), &self.subject(log.id()), Box::new(self.observer())).await?)
+        Ok(CatalogReader::begin(self.state, &self.subject(log.id()), Box::new(self.observer())).await?)
     }
 
     /// Loads a catalog's encoded checkpoint, if it has one, and the handle for replacing it by compare-and-set.
     async fn settled(&self, log: LogId) -> Result<(RecordHandle, Option<Bytes>), SubscribeError> {
-        Ok(self.state.catalog_progress(self.state.stored_id(log), &self.id).await?)
+        Ok(self.state.catalog_progress(log, &self.id).await?)
     }
 
     /// Stores the descriptor that identifies a new catalog.
@@ -292,8 +305,10 @@ pub async fn recover(
         blocking(|| catalog.save());
     }
     check_index(&catalog.plan)?;
-    let logs: Vec<_> = catalog.copies().map(|copy| cx.state.stored_id(copy.log())).collect();
+    let logs: Vec<_> = catalog.copies().map(CatalogCopy::log).collect();
     cx.state.drop_other_catalog_progress(&stored.id, &logs).await?;
+    let descriptors = catalog.copies().map(|copy| copy.descriptor.clone()).collect();
+    subscription.catalog_copies.set_unsigned(stored.unsigned(descriptors).await?);
     catalog.copies().for_each(|copy| stored.advertise(copy));
     Ok((catalog, opened))
 }

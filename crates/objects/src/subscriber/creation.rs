@@ -70,9 +70,6 @@ async fn was_source(cx: &Context, bucket: &str) -> Result<bool, StateError> {
     // The catalog of such a copy has one entry, which ends its first listing.
     let max_entries = u64::from(generation(cx, bucket).await?.is_some());
     for log in cx.state.bucket_logs(cx.me, bucket).await? {
-        if cx.state.is_format1(log.id()) {
-            return Ok(true);
-        }
         let Some(last) = cx.state.last(&cx.state.own_subject(log.id())).await? else { continue };
         let total = last.operations(&cx.state)?.last().map(Operation::after);
         if total.is_some_and(|total| total.items > max_entries || total.bytes > 0) {

@@ -419,7 +419,7 @@ impl<'a> Session<'a> {
             grant.as_ref().is_some_and(|grant| grant.statement().terms(author, log.id()).is_some())
         };
         let BucketSubscription { keys, journal, catalog_copies, .. } = self.subscription;
-        // `catalog_copies` lacks those in format 1, which a restore could not verify.
+        // `catalog_copies` lacks the unsigned ones, which a restore could not verify.
         let is_unjournaled = |log: &LogDescriptor| {
             keys.backup_prefix.is_some()
                 && catalog_copies.find(log.id()).is_some()

@@ -38,7 +38,7 @@ async fn skip_older_commits(destination: &Destination, fence: &Fence) -> Result<
     let Destination { cx, subscription, .. } = destination;
     let state = &cx.state;
     let search = fence.rechecks.lock().begin_search();
-    let Some(mut search) = search.filter(|search| !state.is_format1(search.log())) else { return Ok(()) };
+    let Some(mut search) = search else { return Ok(()) };
     let subject = state.copy_subject(subscription.author, search.log(), &subscription.id());
     let mut end = state.last(&subject).await?.map_or(0, |last| last.seq);
     let mut window = 1;
@@ -64,10 +64,9 @@ async fn read_rest(destination: &Destination, fence: &Fence) -> Result<()> {
     for descriptor in logs.iter().skip(first.unwrap_or(logs.len())) {
         let log = descriptor.id();
         let subject = state.copy_subject(subscription.author, log, &subscription.id());
-        // Format 1 can be converted only from its start.
-        let mut commits = match cursor.filter(|(of, _)| *of == log && !state.is_format1(log)) {
+        let mut commits = match cursor.filter(|(of, _)| *of == log) {
             Some((_, seq)) => CatalogReader::after(state, &subject, seq, Box::new(|_| ())).await?,
-            None => CatalogReader::begin(state, log, &subject, Box::new(|_| ())).await?,
+            None => CatalogReader::begin(state, &subject, Box::new(|_| ())).await?,
         };
         while let Some((seq, operations)) = commits.next().await? {
             fence.read(seq, &operations);

@@ -49,6 +49,9 @@ impl LogReplica {
 pub struct LogReplicas {
     /// The destination stream's creation time, and the replicas.
     logs: watch::Sender<(Option<u64>, Vec<Arc<LogReplica>>)>,
+    /// The stored copies whose operations are not [signed](rhio_core::log::operation::Operation::is_signed). They are
+    /// no replicas, because no peer could verify them.
+    unsigned: Mutex<Vec<LogDescriptor>>,
     state_loss: Notify,
     heartbeat: watch::Sender<Option<Instant>>,
 }
@@ -67,6 +70,7 @@ impl LogReplicas {
             return Ok(());
         }
         let mut found = Vec::new();
+        let mut unsigned = Vec::new();
         for descriptor in state.select_descriptors(author, |log| selection.has_log(log)).await? {
             let subject = state.copy_subject(author, descriptor.id(), id);
             let last = match state.last(&subject).await {
@@ -75,10 +79,13 @@ impl LogReplicas {
                 Err(StateError::Format { .. }) => None,
                 Err(error) => return Err(error),
             };
-            if let Some(last) = last.as_ref().and_then(|operations| operations.last()) {
-                found.push(replica(descriptor, subject, Tail::after(last)));
+            match last.as_ref().and_then(|operations| operations.last()) {
+                Some(last) if last.is_signed() => found.push(replica(descriptor, subject, Tail::after(last))),
+                Some(_) => unsigned.push(descriptor),
+                None => {}
             }
         }
+        self.set_unsigned(unsigned);
         self.logs.send_replace((Some(created), found));
         Ok(())
     }
@@ -97,7 +104,17 @@ impl LogReplicas {
         new
     }
 
+    /// The logs of which the subscription has only an unsigned copy.
+    pub fn unsigned(&self) -> Vec<LogDescriptor> {
+        self.unsigned.lock().clone()
+    }
+
+    pub fn set_unsigned(&self, logs: Vec<LogDescriptor>) {
+        *self.unsigned.lock() = logs;
+    }
+
     pub fn remove(&self, log: LogId) {
+        self.unsigned.lock().retain(|unsigned| unsigned.id() != log);
         self.logs.send_modify(|(_, logs)| logs.retain(|replica| replica.log != log));
     }
 

@@ -85,7 +85,7 @@ impl Descriptors {
         self.0.retain(|_, cached| std::mem::take(&mut cached.is_checked));
     }
 
-    /// The catalogs of an author's bucket, oldest epoch first. Those in format 1 never change, and are left out.
+    /// The catalogs of an author's bucket, oldest epoch first.
     pub async fn catalogs(
         &mut self,
         state: &StateStore,

@@ -165,8 +165,6 @@ impl Router {
             return Err(CommandError::not_found(format!("'{bucket}/{key}' is outside the subscribed prefix")));
         }
         let mut logs: Vec<_> = subscriptions.iter().flat_map(|of| copies(&of.catalog_copies)).collect();
-        // The first release's operations cannot be verified in the current format.
-        logs.retain(|log| !cx.state.is_format1(log.descriptor.id()));
         logs.sort_by_key(|log| Reverse(log.descriptor.epoch));
         if logs.is_empty() { Err(not_ready(bucket)) } else { Ok(logs) }
     }

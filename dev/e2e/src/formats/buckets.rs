@@ -153,8 +153,8 @@ pub async fn resume(fixture: &Path) {
     let mut arrived = heard.keys();
     arrived.sort();
     assert_eq!(arrived, ["changed", "signed", "sync-after-1", "sync-after-2"]);
-    store::assert_no_format1(a).await;
-    store::assert_no_format1(b).await;
+    store::assert_old_logs_purged(a).await;
+    store::assert_old_logs_purged(b).await;
 
     b.rhio.restart().await;
     sync(a, b, "restart").await;

@@ -4,8 +4,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use rhio_core::log::commit::Commit;
-use rhio_nats::state::format1;
+use rhio_core::log::descriptor;
+use rhio_core::log::operation::{self, Operation};
 use testkit::checker::Record;
 use testkit::{Cluster, NatsOptions, RhioBuilder, eventually};
 
@@ -61,15 +63,26 @@ fn copy_tree(from: &Path, to: &Path) {
     }
 }
 
-/// Waits until the state stream holds no descriptor and no operation in format 1.
-pub async fn assert_no_format1(cluster: &Cluster) {
-    let is_format1 = |record: &Record| match record.subject.split('.').nth(2) {
-        Some("log" | "catalog") => record.payload[0] == format1::VERSION,
-        Some("ops") => Commit::decode(record.payload.clone()).expect("a commit").operations[0][0] == format1::VERSION,
-        _ => false,
-    };
-    eventually!(SOON, format!("format 1 state of {} to be purged", cluster.rhio.name()), {
+/// Whether a message of the state stream is a descriptor or a commit in an old format.
+pub fn is_old_format(record: &Record) -> bool {
+    match record.subject.split('.').nth(2) {
+        Some("catalog") => true,
+        Some("log") => record.payload[0] < descriptor::VERSION,
+        _ => first_operation(record).is_some_and(|raw| raw[0] < operation::VERSION),
+    }
+}
+
+fn first_operation(record: &Record) -> Option<Bytes> {
+    let is_commit = record.subject.split('.').nth(2) == Some("ops");
+    is_commit.then(|| Commit::decode(record.payload.clone()).expect("a commit").operations.remove(0))
+}
+
+/// Waits until the state stream holds nothing in an old format, and none of the unsigned logs that a migration leaves.
+pub async fn assert_old_logs_purged(cluster: &Cluster) {
+    let is_unsigned = |raw| !Operation::read_stored(raw).expect("an operation").is_signed();
+    let is_old = |record: &Record| is_old_format(record) || first_operation(record).is_some_and(is_unsigned);
+    eventually!(SOON, format!("the old logs of {} to be purged", cluster.rhio.name()), {
         let records = crate::records(cluster, "RHIO").await;
-        records.into_iter().find(is_format1).map_or(Ok(()), |record| Err(format!("{} is left", record.subject)))
+        records.into_iter().find(is_old).map_or(Ok(()), |record| Err(format!("{} is left", record.subject)))
     });
 }

@@ -168,6 +168,11 @@ pub async fn resume(fixture: &Path) {
     let (mut a, mut b) = store::pair(None).await;
     let folder = fixture.join("streams");
     tokio::join!(store::restore(&mut a, &folder), store::restore(&mut b, &folder));
+    resume_restored(a, b).await;
+}
+
+/// Like [`resume`], for a pair whose servers have the saved streams already.
+pub async fn resume_restored(mut a: Cluster, mut b: Cluster) {
     configure(&mut a, &mut b);
     publish_all(&a, "unsigned").await;
     // Lets the subscriber purge superseded checkpoints without waiting for the server to sync.
@@ -180,7 +185,7 @@ pub async fn resume(fixture: &Path) {
     wait_for_commits(&b, 2 * ROUTES.len() as u32).await;
     assert_drained(&a, &b).await;
 
-    // The first restart purges what is in format 1, and the second has to do without it.
+    // The first restart purges the migrated checkpoints, and the second has to do without them.
     let mut expected = vec!["signed", "unsigned"];
     for text in ["restarted", "restarted again"] {
         b.rhio.restart().await;
@@ -191,7 +196,7 @@ pub async fn resume(fixture: &Path) {
         }
         assert_drained(&a, &b).await;
     }
-    store::assert_no_format1(&a).await;
-    store::assert_no_format1(&b).await;
+    store::assert_old_logs_purged(&a).await;
+    store::assert_old_logs_purged(&b).await;
     finish(a, b).await;
 }

@@ -169,7 +169,7 @@ impl Sent {
         self.sequences.keep_highest(queued.clamp(MAX_HISTORY_RANGES, MAX_RANGES));
     }
 
-    /// Records the messages from `first` on that an operation lists. No range spans a gap, because format 1 reports no losses.
+    /// Records the messages from `first` on that an operation lists. No range spans a gap, which may hide a loss.
     pub fn add_listed(&mut self, operation: &Operation, first: SourceSeq) {
         for at in operation.records().iter().map(|entry| entry.position).filter(|at| at.seq >= first) {
             // The oldest ones were in flight.

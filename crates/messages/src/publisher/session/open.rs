@@ -29,7 +29,7 @@ use crate::publication::{Logs, Publication};
 use crate::publisher::error::PublishError;
 use crate::publisher::recovery::{Recovered, find_log};
 use crate::publisher::stamps::CopiedHeaderDetector;
-use crate::publisher::{failback, identity, lost_logs, pruning, sent};
+use crate::publisher::{failback, identity, lost_logs, pruning};
 
 impl Session {
     /// Recovers the log and offers it to subscribers. `losses` is what earlier sessions have counted as lost.
@@ -47,8 +47,6 @@ impl Session {
         if publication.status.is_state_full() {
             pruning::free_storage(cx, publication, &stream).await?;
         }
-        // Records what a queue's logs in the old storage format have sent, then gets lost logs back from subscribers.
-        Box::pin(sent::inherit_format1(cx, publication, &stream)).await?;
         Box::pin(lost_logs::find(cx, publication, &stream)).await?;
         let logs = identity::own_logs(cx, &publication.stream).await?;
         let stream = Box::pin(identity::resolve(cx, publication, stream, &logs)).await?;

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use rhio_core::id::LocalSeq;
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
 use rhio_core::messages::subscriber::applier::{Cursor, EarlyRecords, FoundRecords, Lost};
 use rhio_core::messages::subscriber::dedup::other_logs::OtherLog;
@@ -19,7 +18,6 @@ use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
 use rhio_nats::sink::{PolledState, Presence, Sink, SinkError};
 use rhio_nats::state::{LogSubject, StateStore, StoredCommit};
-use rhio_replication::logs::format1;
 use rhio_replication::runtime::clock::now_millis;
 use tracing::{info, warn};
 
@@ -85,10 +83,10 @@ impl<'a> Recovery<'a> {
 impl Copies for Recovery<'_> {
     type Error = ApplyError;
 
-    /// The author's logs that this node knows of, oldest first, including those that the first release stored.
+    /// The author's logs that this node knows of, oldest first.
     async fn known(&self) -> Result<Vec<LogDescriptor>, ApplyError> {
         let is_read = |log: &LogDescriptor| log.source().is_none_or(|source| self.subscription.reads(&source.stream));
-        let mut known = self.cx.state.descriptors_with_format1(self.subscription.author, is_read).await?;
+        let mut known = self.cx.state.select_descriptors(self.subscription.author, is_read).await?;
         for OtherLog { descriptor, .. } in self.inherited_logs() {
             if !known.contains(descriptor) {
                 known.insert(known.partition_point(|log| log.epoch <= descriptor.epoch), descriptor.clone());
@@ -330,8 +328,7 @@ pub async fn load(recovery: &Recovery<'_>, is_interrupted: bool) -> Result<Resum
     let is_interrupted = is_interrupted || recovery.sink.last_seq().await? > recovery.sink.last_seq_at_open();
     let earlier = recovery.earlier_subscriptions();
     let point = resume::load(recovery, &earlier, recovery, recovery.descriptor, is_interrupted).await?;
-    // Delete the checkpoints in the first release's format, once a durable commit has reached their position.
-    format1::purge_superseded(&recovery.cx.state, recovery.descriptor, recovery.id, is_durable).await?;
+    Box::pin(drop_passed_unsigned(recovery)).await?;
     if !point.found.is_empty() {
         info!(
             parent: recovery.subscription.status.span(),
@@ -363,16 +360,40 @@ pub async fn load(recovery: &Recovery<'_>, is_interrupted: bool) -> Result<Resum
     Ok(point)
 }
 
+/// Deletes each unsigned copy that the log covers, once a durable commit of the log has reached its source position.
+/// [`take_over`] deletes only replicas.
+async fn drop_passed_unsigned(recovery: &Recovery<'_>) -> Result<(), ApplyError> {
+    let Recovery { cx, subscription, descriptor, .. } = *recovery;
+    let state = &cx.state;
+    let is_covered = |old: &LogDescriptor| {
+        old.same_origin(descriptor) && descriptor.filter().zip(old.filter()).is_some_and(|(new, old)| new.covers(old))
+    };
+    for old in subscription.replicas.unsigned().into_iter().filter(is_covered) {
+        let subject = recovery.subject(&old);
+        let Some(last) = state.last(&subject).await? else { continue };
+        let end = last.last_operation(state)?.through();
+        let passing = state.find_by(&recovery.subject(descriptor), |last| last.through().seq >= end.seq).await?;
+        if let Some(passing) = passing.filter(is_durable)
+            && passing.last_operation(state)?.through().time >= end.time
+        {
+            state.delete_log(&old, &subject, None).await?;
+            subscription.replicas.remove(old.id());
+            info!(code = "state_checkpoint_purged", log = %old.id().short(), "purged a superseded checkpoint");
+        }
+    }
+    Ok(())
+}
+
 fn read_commit(state: &StateStore, stored: &StoredCommit) -> Result<Committed, ApplyError> {
-    let last = format1::last_operation(state, stored)?;
-    let cursor = last.map(|operation: Operation| Cursor {
-        head: Some(operation.head()),
-        through: operation.through(),
-        total: operation.after(),
+    let last = stored.last_operation(state)?;
+    let cursor = Cursor {
+        head: Some(last.head()),
+        through: last.through(),
+        total: last.after(),
         local: stored.commit.local,
         gone: stored.commit.gone,
-    });
-    Ok(Committed { seq: stored.seq, time: stored.time, cursor: cursor.unwrap_or_default() })
+    };
+    Ok(Committed { seq: stored.seq, time: stored.time, cursor })
 }
 
 /// Whether a commit survives a power cut.

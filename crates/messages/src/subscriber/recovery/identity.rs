@@ -11,7 +11,6 @@ use rhio_core::messages::identity::destination::DestinationEvidence;
 use rhio_nats::read::ScannedMessage;
 use rhio_nats::sink::Sink;
 use rhio_nats::state::Checkpoint;
-use rhio_replication::logs::format1;
 use rhio_replication::runtime::clock::now_nanos;
 use tracing::info;
 
@@ -83,7 +82,8 @@ async fn recognise(cx: &Context, sink: &Sink, known: Vec<(u64, String)>) -> Resu
     if by_id.get(&sink.created()).is_some_and(|(read, _)| *read > 0) {
         return Ok(None);
     }
-    let last_commit = |checkpoints: &[Checkpoint]| checkpoints.iter().map(|checkpoint| checkpoint.stored.seq).max();
+    let last_commit =
+        |checkpoints: &[Checkpoint]| checkpoints.iter().map(|checkpoint| checkpoint.stored.first_seq).max();
     let Some((id, (_, checkpoints))) = by_id.into_iter().max_by_key(|(_, (_, found))| last_commit(found)) else {
         return Ok(None);
     };
@@ -91,7 +91,7 @@ async fn recognise(cx: &Context, sink: &Sink, known: Vec<(u64, String)>) -> Resu
     let checkpoint = furthest.stored.commit.local;
     let last = sink.last_seq_at_open();
     let message = if (1..=last.0).contains(&checkpoint.0) { sink.message(checkpoint).await? } else { None };
-    let through = format1::last_operation(&cx.state, &furthest.stored)?.map(|last| last.through()).unwrap_or_default();
+    let through = furthest.stored.last_operation(&cx.state)?.through();
     let is_authors = message.map(|message| is_covered(&message, furthest.author, through));
     let committed = furthest.stored.time;
     let oldest = sink.oldest();

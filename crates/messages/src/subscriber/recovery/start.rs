@@ -9,7 +9,6 @@ use rhio_core::messages::subscriber::start::StartPosition;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
-use rhio_replication::logs::format1;
 
 use crate::provenance::{is_from, source_header};
 use crate::publication::open_log_state;
@@ -71,7 +70,7 @@ async fn oldest_checkpoint(cx: &Context, subscription: &Subscription, id: &str) 
     let is_other = |author| author != subscription.author && others.iter().any(|other| other.author == author);
     let mut times = Vec::new();
     for checkpoint in cx.state.checkpoints(id).await?.iter().filter(|checkpoint| !is_other(checkpoint.author)) {
-        times.extend(format1::last_operation(&cx.state, &checkpoint.stored)?.map(|last| last.through().time));
+        times.push(checkpoint.stored.last_operation(&cx.state)?.through().time);
     }
     Ok(times.into_iter().min())
 }

@@ -184,7 +184,7 @@ impl<'a> Catalogs for OwnCatalogs<'a> {
 
     async fn read(&self, log: &LogDescriptor) -> Result<OwnCommits<'a>, PublishError> {
         let subject = self.state.own_subject(log.id());
-        Ok(OwnCommits(CatalogReader::begin(self.state, log.id(), &subject, self.progress.observer(log.epoch)).await?))
+        Ok(OwnCommits(CatalogReader::begin(self.state, &subject, self.progress.observer(log.epoch)).await?))
     }
 
     async fn begin(&self, log: &LogDescriptor) -> Result<(), PublishError> {
@@ -215,7 +215,7 @@ impl<'a> IndexedLogs<OwnCommits<'a>, PublishError> for OwnCatalogs<'a> {
     }
 
     async fn head_at(&self, log: LogId, seq: u64) -> Result<Option<Head>, PublishError> {
-        Ok(catalog_reader::head_at(self.state, log, &self.state.own_subject(log), seq).await?)
+        Ok(catalog_reader::head_at(self.state, &self.state.own_subject(log), seq).await?)
     }
 
     async fn read_after(&self, log: &LogDescriptor, seq: u64) -> Result<OwnCommits<'a>, PublishError> {

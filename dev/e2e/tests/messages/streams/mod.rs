@@ -32,6 +32,7 @@ mod single_consumer;
 mod sizes;
 mod source;
 mod start;
+mod state_migration;
 mod stores;
 mod stream_errors;
 mod verify;

@@ -6,7 +6,6 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::subscriber::dedup::TwinsEnd;
 use rhio_core::messages::subscriber::dedup::io::{Checkpoint, Checkpoints, OwnLog, Rival, Skipped, State};
 use rhio_nats::state::{self, LogSubject, StateError};
-use rhio_replication::logs::format1;
 use tracing::info;
 
 use super::{DedupIo, rivals};
@@ -15,16 +14,21 @@ use crate::records;
 use crate::subscriber::error::ApplyError;
 
 impl DedupIo<'_> {
-    /// `None` if the log's descriptor is missing or in another format.
+    /// `None` if the log's descriptor is missing or in another format, or if the log is unsigned. The digests that an
+    /// unsigned log lists are not comparable.
     fn read_checkpoint(&self, checkpoint: state::Checkpoint) -> Option<Checkpoint<LogSubject, ApplyError>> {
         let state::Checkpoint { is_own, descriptor, subject, stored, .. } = checkpoint;
+        let last_operation = stored.last_operation(&self.cx.state);
+        if last_operation.as_ref().is_ok_and(|last| !last.is_signed()) {
+            return None;
+        }
         Some(Checkpoint {
             is_own,
             descriptor: descriptor?,
             subject,
             local: stored.commit.local,
             committed: stored.time,
-            last_operation: format1::last_operation(&self.cx.state, &stored).map_err(ApplyError::from),
+            last_operation: last_operation.map(Some).map_err(ApplyError::from),
         })
     }
 
@@ -87,7 +91,7 @@ impl State for DedupIo<'_> {
 
     async fn oldest_commit(&self, subject: &LogSubject) -> Result<Option<Vec<Operation>>, ApplyError> {
         let state = &self.cx.state;
-        Ok(state.first(subject, 1).await?.map(|oldest| format1::operations(state, &oldest)).transpose()?)
+        Ok(state.first(subject, 1).await?.map(|oldest| oldest.operations(state)).transpose()?)
     }
 
     fn uncompared_until(&self) -> Option<u64> {
