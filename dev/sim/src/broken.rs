@@ -107,8 +107,8 @@ pub enum Broken {
     TrustRefilledSequence,
     /// A grant does not name the messages that a power cut has taken from the source.
     OmitTruncatedRange,
-    /// A subscriber overwrites and deletes objects without checking for a newer stored catalog.
-    SkipFreshnessCheck,
+    /// A subscriber overwrites and deletes objects without the journal's compare-and-set.
+    SkipJournal,
     /// The author of a catalog signs what it has read from its index before it checks that for a failure.
     SignFromFailedIndex,
     /// A subscriber never checks its index for a failure.

@@ -81,7 +81,7 @@ impl Config {
                 self.destination.max_payload = None;
                 self.faults.mean_part = SECOND;
             }
-            (Some(Broken::SkipFreshnessCheck), Some(buckets)) => {
+            (Some(Broken::SkipJournal), Some(buckets)) => {
                 // One process must be behind the other while a key is deleted and put again.
                 buckets.follow = true;
                 buckets.keys = 2;

@@ -55,6 +55,8 @@ pub struct ObjectHistory {
     forgotten_by_author: BTreeSet<(NodeId, ObjectKey)>,
     /// Keys that a node deleted on a forwarded catalog's omission, with no author to confirm it.
     pub unconfirmed: BTreeSet<(NodeId, ObjectKey)>,
+    /// How often the journal of each subscriber and author was written.
+    pub journal_versions: BTreeMap<(NodeId, NodeId), u64>,
     /// What apps removed or replaced at a node, of their own and of what rhio wrote.
     taken: BTreeMap<(NodeId, ObjectKey), BTreeSet<Version>>,
     /// The entries of all catalogs.

@@ -409,6 +409,6 @@ broken_rules! {
     }
     replica_buckets: ReplicaBuckets {
         trust_replica: TrustReplica violates StoredBeforeCheckpoint, seed 9;
-        skip_freshness_check: SkipFreshnessCheck violates NoFalseDelete, seed 44;
+        skip_journal: SkipJournal violates NoFalseDelete, seed 44;
     }
 }

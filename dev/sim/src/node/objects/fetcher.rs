@@ -1,13 +1,9 @@
 //! Replicates or deletes one object.
 
-use std::cell::Cell;
 use std::rc::Rc;
 
-use rhio_core::id::{BlobHash, LogId, PublicKey};
+use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::log::catalog::Put;
-use rhio_core::log::commit::Commit;
-use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::log::operation::Operation;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::transfer_plan::{Outcome, PriorState, Task};
 use rhio_core::objects::writer::bucket::{
@@ -15,12 +11,12 @@ use rhio_core::objects::writer::bucket::{
     WriteObservations,
 };
 
+use super::journal::Journal;
 use crate::broken::Broken;
 use crate::bucket::client::{self, Failed};
 use crate::exec::Cx;
 use crate::model::bucket::{Condition, Object, Version};
 use crate::network::Connection;
-use crate::node::store::{catalog_copy_subject, catalogs_of};
 
 /// What the tasks of a session share.
 #[derive(Clone)]
@@ -29,15 +25,7 @@ pub struct Fetcher {
     pub conn: Connection,
     pub author: PublicKey,
     pub broken: Option<Broken>,
-    pub received: Rc<Cell<Option<Received>>>,
-}
-
-/// How much of its newest catalog a process has stored or loaded.
-#[derive(Clone, Copy)]
-pub struct Received {
-    pub log: LogId,
-    pub epoch: u64,
-    pub entries: u64,
+    pub journal: Rc<Journal>,
 }
 
 /// Runs a decision of [`rhio_core::objects::writer::bucket`], and answers its checks from the object.
@@ -78,22 +66,6 @@ impl Fetcher {
         if client::exists(&self.cx, &self.conn, key).await? { Err(Failed::Conflict) } else { Ok(()) }
     }
 
-    /// Fails if the stored catalogs have entries that this process lacks, in its epoch or a later one.
-    fn check_freshness(&self) -> Result<(), Failed> {
-        let Some(received) = self.received.get() else { return Ok(()) };
-        let state: Vec<_> = self.cx.with(|w| w.sites[self.cx.node].state.from(0).cloned().collect());
-        let stored_entries = |log| {
-            let subject = catalog_copy_subject(self.author, log);
-            let last = state.iter().rfind(|message| *message.subject == *subject);
-            let last = last.and_then(|last| Commit::decode(last.payload.clone()).expect("a commit").operations.pop());
-            last.map_or(0, |raw| Operation::read_stored(raw).expect("an operation").after().items)
-        };
-        let is_later = |log: &LogDescriptor| log.epoch > received.epoch && stored_entries(log.id()) > 0;
-        let is_stale =
-            stored_entries(received.log) > received.entries || catalogs_of(&state, self.author).iter().any(is_later);
-        if is_stale && self.broken != Some(Broken::SkipFreshnessCheck) { Err(Failed::Conflict) } else { Ok(()) }
-    }
-
     /// Does a task. `here` is the key of another object of ours that has the same content.
     pub async fn work(&self, task: &Task, here: Option<ObjectKey>) -> Result<Outcome, Failed> {
         match task {
@@ -102,7 +74,7 @@ impl Fetcher {
                 if let Some(object) = client::head(&self.cx, key).await?
                     && decide(&object, None, |evidence| self.existing(&object, None).on_delete(key, evidence))
                 {
-                    self.check_freshness()?;
+                    self.journal.record()?;
                     client::delete(&self.cx, key, object.etag).await?;
                 }
                 Ok(Outcome::Done)
@@ -157,15 +129,13 @@ impl Fetcher {
     async fn compare(&self, put: &Put, before: PriorState, object: &Object) -> Result<Option<Outcome>, Failed> {
         let existing = self.existing(object, Some(put));
         let action = decide(object, Some(put.hash), |evidence| existing.on_put(put.size, before, evidence));
-        if action.is_destructive() {
-            self.check_freshness()?;
-        }
         Ok(match action {
             PutAction::Overwrite | PutAction::Repair => None,
             PutAction::Conflict => Some(Outcome::Kept),
             PutAction::Keep | PutAction::Confirm => Some(Outcome::Done),
             PutAction::Adopt | PutAction::UpdateMetadata => {
                 let version = Version::of(put).ok_or(Failed::Unverified)?;
+                self.journal.record()?;
                 client::put(&self.cx, &put.key, version, (put.hash, self.author), Condition::Is(object.etag)).await?;
                 Some(Outcome::Done)
             }
@@ -183,6 +153,7 @@ impl Fetcher {
         let Some(version) = Version::of(put) else { return Err(Failed::Unverified) };
         let version = Version { content, ..version };
         let condition = if self.broken == Some(Broken::Unconditional) { Condition::None } else { condition };
+        self.journal.record()?;
         match client::put(&self.cx, &put.key, version, (put.hash, self.author), condition).await {
             // The broken rule: an unacknowledged PUT counts as stored.
             Err(Failed::Lost) if self.broken == Some(Broken::TrustWrite) => Ok(Outcome::Done),

@@ -15,9 +15,10 @@ use rhio_core::wire::{Frame, Interest, LogState, Pull};
 
 use super::BUCKET;
 use super::commits::{CatalogCommit, Unappended};
-use super::fetcher::{Fetcher, Received};
+use super::fetcher::Fetcher;
 use super::held::{Copied, Unread, recover, rule};
 use super::index::{IndexAccess, SaveTimer};
+use super::journal::Journal;
 use crate::base::{MS, NodeId, SECOND};
 use crate::broken::Broken;
 use crate::bucket::client::Failed;
@@ -42,6 +43,8 @@ enum End {
     Unavailable,
     /// Another process with this key is at work.
     StandBack,
+    /// Another process with this key has written the journal.
+    Fenced,
     /// The index has failed.
     Index,
 }
@@ -104,6 +107,7 @@ async fn session(
 ) -> Result<(), End> {
     let (key, broken) = cx.with(|w| (w.public_key(author), w.config.broken));
     let parallel = cx.with(|w| w.config.buckets.as_ref().map_or(1, |buckets| buckets.parallel));
+    let journal = Rc::new(Journal::open(cx, author));
     let held = recover(cx, &copied(cx, nats, key, volume), kept).await?;
     let provider = cx.with(|w| w.config.catalog_provider(cx.node, author));
     let conn = match Connection::dial(cx, provider).await {
@@ -113,7 +117,7 @@ async fn session(
             return Err(closed.into());
         }
     };
-    let fetcher = Fetcher { cx: cx.clone(), conn: conn.clone(), author: key, broken, received: Rc::default() };
+    let fetcher = Fetcher { cx: cx.clone(), conn: conn.clone(), author: key, broken, journal };
     let mut run = FollowRun {
         cx: cx.clone(),
         nats: nats.clone(),
@@ -177,6 +181,9 @@ impl FollowRun {
         loop {
             self.nats.check()?;
             conn.check()?;
+            if self.fetcher.journal.is_fenced() {
+                return Err(End::Fenced);
+            }
             if self.cx.with(|w| w.forgetful.remove(&self.cx.node)) && self.held.copy().is_some() {
                 return Err(End::Nats);
             }
@@ -410,9 +417,6 @@ impl FollowRun {
 
     /// Takes note of what has ended. Returns whether anything has.
     fn finished(&mut self) -> bool {
-        let entries = self.held.plan.received();
-        let received = self.held.copy().map(|copy| Received { log: copy.log(), epoch: copy.descriptor.epoch, entries });
-        self.fetcher.received.set(received);
         let mut all = Vec::new();
         for (key, flight) in &mut self.in_flight {
             all.extend(ended(&mut flight.job).map(|outcome| (key.clone(), flight.task.clone(), outcome)));

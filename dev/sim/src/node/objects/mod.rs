@@ -6,6 +6,7 @@ mod fetcher;
 pub mod follower;
 mod held;
 mod index;
+mod journal;
 mod publishing;
 mod recover;
 pub mod replica;
