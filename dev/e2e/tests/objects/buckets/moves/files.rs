@@ -8,8 +8,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use common::buckets::{Kind, content, delete, get, keys, put, wait_for_keys, wait_for_object, wait_until_gone};
-use common::{SOON, finish, start};
+use common::{SOON, entries, finish, start, waits_with};
 use rustix::io::Errno;
+use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, S3Section, eventually};
 
 use crate::buckets::failures::Mount;
@@ -206,6 +207,39 @@ async fn a_lost_copy_is_a_problem_for_as_long_as_its_original_stays() {
     finish(a, b).await;
 }
 
+/// Gives the hub's subscription these settings.
+fn subscribe(hub: &mut Cluster, edge: &Cluster, settings: &Value) {
+    let mut entry = json!({"node": "a", "remote_bucket": "out", "local_bucket": "inbox"});
+    entry.as_object_mut().unwrap().extend(settings.as_object().unwrap().clone());
+    entries::configure(hub, &[edge], &json!({"subscribe": {"s3_buckets": [entry]}}));
+}
+
+async fn assert_named_until_widened(settings: Value, cause: &str) {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("0s")).await;
+    a.rhio.allow_event("move-blocked");
+    b.rhio.allow_event("not-published-for-us");
+    subscribe(&mut b, &a, &settings);
+    start(&mut a, &mut b).await;
+    put(&a, "out", "night/scan", "scan").await;
+    await_problem(&a, cause).await;
+    assert!(problems(&a).await.contains("'night/scan'"));
+    assert_eq!(keys(&a, "out").await, ["night/scan"]);
+
+    subscribe(&mut b, &a, &json!({}));
+    wait_until_gone(&a, "out", "night/scan").await;
+    eventually!(SOON, "no problem", problems(&a).await == "[]");
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn an_object_that_the_hub_leaves_out_is_a_problem_until_the_hub_takes_it() {
+    tokio::join!(
+        Box::pin(assert_named_until_widened(json!({"prefix": "day/"}), "outside the 'prefix'")),
+        Box::pin(assert_named_until_widened(json!({"fetch": "on_demand"}), "'fetch'")),
+        Box::pin(assert_named_until_widened(json!({"remote_bucket": "typo"}), "does not subscribe")),
+    );
+}
+
 #[tokio::test]
 async fn a_versioned_bucket_is_named() {
     let (mut a, mut b) = sites(Kind::S3, to_b("1h")).await;
@@ -322,6 +356,31 @@ async fn a_full_disk_drains_after_restarts() {
         // It has derived its limit from the full disk.
         a.nats.restart().await;
         files
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "needs root: make test-extra"]
+async fn a_full_disk_that_nats_has_written_to_is_named_and_drains_after_its_restart() {
+    const FILES: usize = 100;
+    assert_drains(async |a, disk| {
+        a.rhio.allow_event("nats-storage-full");
+        let fill = |name: &str| fs::write(disk.path().join(name), vec![0; 128 << 20]).unwrap_err();
+        fill("ballast");
+        fs::remove_file(disk.path().join("blobs/reserve")).unwrap();
+        fill("more");
+        (0..FILES).for_each(|number| fs::write(disk.path().join(format!("out/{number:0200}")), "").unwrap());
+        waits_with(a, "nats-storage-full", "restart").await;
+
+        fs::remove_file(disk.path().join("ballast")).unwrap();
+        eventually!(SOON, "a problem that outlasts the full disk", {
+            let problems = problems(a).await;
+            let is_named = problems.contains("no space left") && !problems.contains("the disk of");
+            if is_named { Ok(()) } else { Err(problems) }
+        });
+        a.nats.restart().await;
+        FILES
     })
     .await;
 }
