@@ -29,7 +29,6 @@ const HOLD_GRACE: Duration = Duration::from_secs(3);
 const UNAPPLIED: &str = "the other site has not applied this site's changes; run 'rhio status' there";
 const NOT_SUBSCRIBED: &str =
     "the other site may keep objects that were deleted here, because it does not subscribe to this bucket";
-pub const NO_DELETE_STATUS: &str = "the other site's release does not report this site's deletes; upgrade rhio there";
 
 pub type QueuedDeletes = (DeletesRequest, oneshot::Sender<DeletesResponse>);
 

@@ -36,12 +36,12 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from
 pub struct Request {
     pub bucket: Option<String>,
     pub prefix: String,
-    /// If there are any, only these keys need a check. Earlier releases check the whole prefix.
+    /// If there are any, only these keys need a check.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<String>,
     /// The subject filters of a stream's publications.
     pub subjects: Vec<String>,
-    /// That stream's name; `None` from rhio 0.4.
+    /// That stream's name.
     pub stream: Option<String>,
     /// Whether to describe the destinations, because the wait has other nodes.
     pub identify: bool,
@@ -95,13 +95,11 @@ pub struct AuditResult {
     /// Whether an audited subscription applies the author's deletes.
     pub follows_deletes: bool,
     /// Whether the subscriber tells a moved object from a deleted one. An author on 0.6 requires that.
-    #[serde(default)]
     knows_moves: bool,
     /// Whether it also keeps a moved object when its key is written again. Releases before 0.7 do not.
     #[serde(default)]
     pub keeps_moved: bool,
-    /// Where the subscriber writes, if the request had `identify`. Releases before 0.5 describe none.
-    #[serde(default)]
+    /// Where the subscriber writes, if the request had `identify`.
     destinations: Vec<Destination>,
     /// The version of each receipt after the audit, by `LOG/SUBSCRIPTION`.
     versions: BTreeMap<String, u64>,

@@ -1,11 +1,31 @@
-//! `move` does not count the receipts of a node on 0.6.
+//! Receipts between this version and 0.6.
 
 use common::buckets::{Kind, keys, put, wait_for_object, wait_until_gone};
-use common::{SOON, entries, finish, start};
+use common::{SOON, entries, finish, publish, start, wait_for_records};
 use serde_json::json;
 
 use crate::compat::versions::Version::{Current, V0_6};
 use crate::compat::versions::{cluster, switch};
+
+#[tokio::test]
+#[ignore = "needs the released binary: make test-compat"]
+async fn a_wait_ends_at_either_version() {
+    let (mut new, mut old) = tokio::join!(cluster("new", Kind::Folder, Current), cluster("old", Kind::Folder, V0_6));
+    testkit::link(&mut new, &mut old);
+    for (cluster, subject) in [(&mut new, "s.new"), (&mut old, "s.old")] {
+        cluster.create_stream("S", &["s.>"]).await;
+        cluster.publish(subject, "S");
+        publish(cluster, subject, &[], "first").await;
+    }
+    new.subscribe("s.old", "S", &old);
+    old.subscribe("s.new", "S", &new);
+    start(&mut new, &mut old).await;
+    tokio::join!(wait_for_records(&new, "S", 2), wait_for_records(&old, "S", 2));
+    for (author, subscriber) in [(&new, &old), (&old, &new)] {
+        author.rhio.cli_ok(&["wait", "S", "--node", &subscriber.rhio.public_key(), "--timeout", "30s"]).await;
+    }
+    finish(new, old).await;
+}
 
 #[tokio::test]
 #[ignore = "needs the released binary: make test-compat"]

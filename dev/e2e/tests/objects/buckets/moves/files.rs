@@ -117,7 +117,7 @@ async fn the_packaged_service_sees_the_writer_of_another_users_file() {
     fs::create_dir(&out).unwrap();
     chown(&out, Some(NOBODY), None).unwrap();
     let mut a = Cluster::with("a", NatsOptions::new(), |rhio| {
-        rhio.binary(&launcher).open_api().env("RHIO_BIND_ADDRESS", "127.0.0.1").s3(S3Section::folder(folder.path()))
+        rhio.binary(&launcher).open_api().s3(S3Section::folder(folder.path()))
     })
     .await;
     let mut b = hub("b", &a).await;
