@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rhio_core::messages::signed::SubjectMapping;
 use rhio_core::settings::nats::Nats;
+use rhio_core::signed::SubjectMapping;
 use rhio_nats::client::Client;
 use rhio_nats::client::connect::{ConnectError, ConnectSettings, connect};
 use rhio_nats::client::inspector::{AccountInspector, StreamError};

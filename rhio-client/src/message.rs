@@ -1,10 +1,10 @@
 //! An application's message, before it is signed.
 
 use bytes::Bytes;
+use rhio_core::headers;
 use rhio_core::id::BlobHash;
-use rhio_core::messages::headers;
 
-pub use rhio_core::messages::headers::{BLOB, Unsendable};
+pub use rhio_core::headers::{BLOB, Unsendable};
 
 /// A message to publish.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rhio_core::id::{OpHash, OpSeq, PublicKey};
 use rhio_core::log::operation::Head;
-use rhio_core::messages::signed::{self, Forked, HEADER, MessageRef, Unsignable};
 use rhio_core::settings::nats::Nats;
+use rhio_core::signed;
+use rhio_core::signed::{Forked, HEADER, MessageRef, Unsignable};
 use rhio_key::Identity;
 use rhio_key::memory::{Ends, Memory, MemoryError, Page};
 use rhio_nats::connection::raw::Lost;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
-use rhio_core::messages::signed::{Invalid, MessageRef, Order, Place, Proof, SubjectMapping, claimed_subject, verify};
+use rhio_core::signed::{Invalid, MessageRef, Order, Place, Proof, SubjectMapping, claimed_subject, verify};
 
 /// The result of verifying a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub struct Received {
 impl Received {
     /// The header names and values, in order.
     pub fn headers(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        rhio_core::messages::headers::lines(&self.block).map(|line| (line.name, line.value))
+        rhio_core::headers::lines(&self.block).map(|line| (line.name, line.value))
     }
 
     /// The subject that its signer signed, if it is verified. It differs from `subject` if a [`SubjectMapping`] applied.

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use rhio_core::id::PublicKey;
 use rhio_core::log::operation::Head;
-use rhio_core::messages::signed::{self, Forked, Proof};
 use rhio_core::settings::nats::Nats;
+use rhio_core::signed;
+use rhio_core::signed::{Forked, Proof};
 use rhio_key::memory::Ends;
 use rhio_nats::client::connect::{ConnectSettings, connect};
 use rhio_nats::sender::{CapturingStream, Sender};

@@ -1,7 +1,7 @@
 //! Subscribes to a subject and verifies each message.
 
-use rhio_core::messages::signed::SubjectMapping;
 use rhio_core::settings::nats::Nats;
+use rhio_core::signed::SubjectMapping;
 use rhio_nats::connection::listener::{Listener, ListenerEvent};
 use rhio_nats::connection::raw::exchange::AskError;
 

@@ -163,7 +163,7 @@ impl Decoder {
     }
 
     /// A byte that must be 0 or 1.
-    pub(crate) fn flag(&mut self, what: &'static str) -> Result<bool, DecodeError> {
+    pub fn flag(&mut self, what: &'static str) -> Result<bool, DecodeError> {
         match self.u8(what)? {
             0 => Ok(false),
             1 => Ok(true),
@@ -183,7 +183,7 @@ impl Decoder {
     }
 
     /// A subject filter, with a 16-bit length prefix.
-    pub(crate) fn filter(&mut self) -> Result<Filter, DecodeError> {
+    pub fn filter(&mut self) -> Result<Filter, DecodeError> {
         Filter::parse(&self.string16(MAX_SUBJECT_LEN, "filter")?).map_err(|_| DecodeError::Invalid("filter"))
     }
 
@@ -197,7 +197,7 @@ impl Decoder {
 }
 
 /// Checks a length or count against its limit.
-pub(crate) fn bounded(got: impl Into<u64>, max: usize, what: &'static str) -> Result<usize, DecodeError> {
+pub fn bounded(got: impl Into<u64>, max: usize, what: &'static str) -> Result<usize, DecodeError> {
     let got = got.into();
     let max = max as u64;
     if got > max { Err(DecodeError::TooLarge { what, got, max }) } else { Ok(got as usize) }
@@ -243,7 +243,7 @@ pub fn put_string16(out: &mut impl BufMut, text: &str) {
 }
 
 /// Appends bytes after their 16-bit length. Every such field has a lower limit of its own.
-pub(crate) fn put_bytes16(out: &mut impl BufMut, bytes: &[u8]) {
+pub fn put_bytes16(out: &mut impl BufMut, bytes: &[u8]) {
     debug_assert!(bytes.len() <= usize::from(u16::MAX));
     out.put_u16(bytes.len() as u16);
     out.put_slice(bytes);

@@ -5,13 +5,12 @@ use std::fmt;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 use bitmap::{Bitmap, LAST, base_of};
 use runs::Runs;
+use serde::{Deserialize, Serialize};
 
 mod bitmap;
-pub(crate) mod compact;
+pub mod compact;
 mod runs;
 
 /// A set gets its first bitmap above this many ranges. A stream's sets are limited to fewer.

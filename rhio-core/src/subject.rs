@@ -21,6 +21,9 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use thiserror::Error;
 
+pub mod capture;
+pub mod map;
+
 /// Longest subject that rhio handles, in bytes. The server's default `max_control_line` is 4096 bytes for a whole
 /// protocol line, so no subject that it accepts is longer.
 pub const MAX_SUBJECT_LEN: usize = 4096;

@@ -38,7 +38,6 @@ pub use key_info::{KeyInfo, KeyKind, Role, Syntax, WhenEmpty};
 pub use logging::{LogFilter, LogFilterError, LogFormat};
 pub use original::{DEFAULT_PRIVATE_KEY_PATH, KeyVariable, ORIGINAL_KEY_FILE, default_key_file};
 pub use proxy::Proxy;
-pub use rhio_core::messages::signed::Signatures;
 pub use rhio_core::secret::Secret;
 pub use rhio_core::settings::nats::{
     ClientCert, Credentials, DEFAULT_STATE_STREAM, Endpoint, Nats, State, Storage, Tls,
@@ -51,7 +50,8 @@ pub use rhio_core::settings::router::{
     SubscribeBucket, SubscribeStreams, SubscribeSubject, WriteOptions,
 };
 pub use rhio_core::settings::traces::Sample;
-pub use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
+pub use rhio_core::signed::Signatures;
+pub use rhio_core::sources::redirect::DEFAULT_MAX_DIRECT;
 pub use salvage::{Salvaged, salvage};
 pub use schedule::{RateInEffect, RateSchedule};
 pub use sections::api::read_api_token;

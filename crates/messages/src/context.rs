@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use p2panda_core::SigningKey;
 use rhio_core::budget::Budget;
 use rhio_core::id::{LogId, PublicKey};
-use rhio_core::messages::subscriber::applier::Outgoing;
+use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_core::subject::Filter;
 use rhio_nats::client::Client;
 use rhio_nats::lease::Lease;

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use rhio_core::messages::consumers::roles::{ConsumerAtSite, Role, Term};
 use rhio_core::readiness::contents::Contents;
 use rhio_core::readiness::settings::StreamSettings;
 use rhio_core::settings::streams::is_jetstream_name;
 use rhio_core::subject::Filter;
 use rhio_core::wire::MAX_LOGS;
+use rhio_messages_proto::consumers::roles::{ConsumerAtSite, Role, Term};
 use rhio_nats::consumers::ConsumerSnapshot;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

@@ -8,10 +8,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_core::headers;
+use rhio_core::headers::markers::is_server_marker;
 use rhio_core::id::PublicKey;
-use rhio_core::messages::headers;
-use rhio_core::messages::subscriber::applier::ValueVersion;
-use rhio_core::messages::verify::content::is_server_marker;
+use rhio_core::jetstream::last_value::ValueVersion;
 use rhio_core::subject::Filter;
 use rhio_nats::read::range::{BinarySubjects, Range, RangeReader};
 use rhio_nats::read::{Content, ReadError, ScannedMessage};

@@ -11,9 +11,9 @@ use data_encoding::BASE64URL_NOPAD;
 use parking_lot::Mutex;
 use rhio_api::times::rfc3339;
 use rhio_core::id::PublicKey;
-use rhio_core::messages::subscriber::applier::ValueVersion;
-use rhio_core::messages::verify::content::is_versioned;
+use rhio_core::jetstream::last_value::ValueVersion;
 use rhio_core::text::visible;
+use rhio_messages_proto::verify::content::is_versioned;
 use rhio_replication::runtime::clock::MAX_SKEW;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 

@@ -1,4 +1,4 @@
-//! Stores the [intents](rhio_core::messages::subscriber::intent) of a destination stream that only rhio should write
+//! Stores the [intents](rhio_messages_proto::subscriber::intent) of a destination stream that only rhio should write
 //! (`exclusive`), and serialises its writers.
 //!
 //! A writer calls `load` when it starts or recovers, and `store` before each write. For a stream's first write ever, it
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rhio_core::id::LocalSeq;
-use rhio_core::messages::subscriber::intent::Intents;
+use rhio_messages_proto::subscriber::intent::Intents;
 use rhio_nats::state::{RecordHandle, StateError, StateStore};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;

@@ -3,10 +3,10 @@
 //! rhio adds two headers to each message that it replicates: its author's public key, and `X-Rhio-Source`, which has
 //! the source stream's incarnation and the message's position there.
 
+use rhio_core::headers;
 use rhio_core::id::LocalSeq;
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers;
-use rhio_core::messages::identity::index::{DestinationIndex, IndexLookup, IndexedMessage};
+use rhio_messages_proto::identity::index::{DestinationIndex, IndexLookup, IndexedMessage};
 use rhio_nats::read::range::RangeReader;
 use rhio_nats::read::{ReadError, ScannedMessage};
 

@@ -7,8 +7,8 @@
 use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::queue::sent::SubscribedSubjects;
 use rhio_core::subject::Filter;
+use rhio_messages_proto::queue::sent::SubscribedSubjects;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{RecordHandle, StateError, StateStore};
 use serde::{Deserialize, Serialize};

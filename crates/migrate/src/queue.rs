@@ -6,7 +6,7 @@
 
 use rhio_core::id::SourceSeq;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
-use rhio_core::messages::queue::sent::Sent;
+use rhio_messages_proto::queue::sent::Sent;
 use rhio_nats::client::Client;
 use rhio_nats::fault::{Limit, ServerFault};
 use rhio_nats::source::SourceStream;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
-use rhio_core::messages::subscriber::writer::LeaderWait;
+use rhio_core::jetstream::burst::LeaderWait;
 use rhio_core::settings::nats::Credentials;
 use rhio_core::subject::Filter;
 use thiserror::Error;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rhio_core::messages::headers;
+use rhio_core::headers;
 use rhio_core::settings::nats::Nats;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};

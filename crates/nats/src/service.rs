@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rhio_core::messages::headers;
+use rhio_core::headers;
 use rhio_core::subject::Filter;
 use rhio_core::text::visible;
 use serde_json::{Value, json};

@@ -24,8 +24,8 @@
 use std::time::Duration;
 
 use rhio_core::id::PublicKey;
+use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_core::log::descriptor::Source;
-use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_core::subject::Filter;
 use tokio::time::{Instant, timeout};
 

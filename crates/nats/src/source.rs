@@ -3,12 +3,12 @@
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use rhio_core::headers::HeaderFlags;
 use rhio_core::id::{PublicKey, SourceSeq};
+use rhio_core::jetstream::gaps::GapCounter;
+use rhio_core::jetstream::source::SourceBounds;
 use rhio_core::log::manifest::ManifestEntry;
 use rhio_core::log::record::{CanonicalRecord, Position, RecordError, SourceRecord};
-use rhio_core::messages::headers::HeaderFlags;
-use rhio_core::messages::publisher::ingest::gaps::GapCounter;
-use rhio_core::messages::publisher::ingest::recovery::SourceBounds;
 use rhio_core::subject::Filter;
 use thiserror::Error;
 

@@ -48,7 +48,7 @@ pub use inventory::Checkpoint;
 pub use logs::{LogSubject, StateReader, StoredCommit};
 pub use records::{RecordGuard, RecordHandle, SharedRecord};
 use reserve::Reserve;
-pub use rhio_core::messages::subscriber::overlap::SubscriptionScope;
+pub use rhio_core::settings::overlap::SubscriptionScope;
 use shared_read::SharedReads;
 use stream::StateStream;
 pub use stream::{FirstStored, StateMessage};

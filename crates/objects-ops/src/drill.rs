@@ -12,8 +12,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_blobs::bucket::{Condition, Listed};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::publisher::inventory::Observed;
-use rhio_core::objects::writer::bucket::is_folder_marker;
+use rhio_objects_proto::publisher::inventory::Observed;
+use rhio_objects_proto::writer::bucket::is_folder_marker;
 use rhio_replication::runtime::progress::Progress;
 
 use crate::own_objects::OwnObjects;

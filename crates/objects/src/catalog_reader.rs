@@ -6,9 +6,9 @@ use std::ops::ControlFlow;
 use rhio_core::id::PublicKey;
 use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::operation::{Head, Operation};
-use rhio_core::objects::publisher::resume::Commits;
 pub use rhio_nats::state::LogSubject;
 use rhio_nats::state::{StateError, StateReader, StateStore};
+use rhio_objects_proto::publisher::resume::Commits;
 use serde::{Deserialize, Serialize};
 
 /// Called with the operations of each commit that is read.

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result};
 use rhio_core::id::LogId;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::ObjectVersion;
-use rhio_core::objects::subscriber::replica::CatalogCopy;
-use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
+use rhio_objects_proto::ObjectVersion;
+use rhio_objects_proto::subscriber::replica::CatalogCopy;
+use rhio_objects_proto::subscriber::transfer_plan::TransferPlan;
 use tokio::time::timeout;
 
 use super::bucket::verified::VerifiedVersion;

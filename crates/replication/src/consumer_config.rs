@@ -6,8 +6,8 @@
 use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, ensure};
-use rhio_core::messages::subject_map::SubjectMap;
 use rhio_core::subject::Filter;
+use rhio_core::subject::map::SubjectMap;
 use rhio_nats::consumers::{self, ConsumerSnapshot};
 use serde_json::{Map, Value};
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::operation::{Head, Operation};
-use rhio_core::messages::publisher::signer::{self, MAX_RECLAIM_PAUSE, RemoteReplica, ReplicaResponse};
+use rhio_core::wire::reclaim::{self, MAX_RECLAIM_PAUSE, RemoteReplica, ReplicaResponse};
 use rhio_core::wire::{Batch, Frame, LogState, Pull, Want};
 use rhio_nats::state::LogSubject;
 use rhio_net::{Connection, FrameReader, FrameWriter, Incoming, StreamError, stream};
@@ -80,7 +80,7 @@ async fn serve_replica(
 /// it.
 pub async fn request_proof(cx: &Context, connection: &Connection, log: LogId, seq: OpSeq) -> Option<Head> {
     let mut reader = RecoverySource { connection: connection.clone(), stream: None, timeout: FRAME_TIMEOUT };
-    signer::shown(cx.me, log, seq, &mut reader).await
+    reclaim::shown(cx.me, log, seq, &mut reader).await
 }
 
 /// Requests an own log's first operation, which has no predecessor (`held`). `None` if the subscriber returns none.

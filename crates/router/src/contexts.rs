@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use rhio_core::id::{LogId, PublicKey};
-use rhio_core::messages::subscriber::applier::Outgoing;
+use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_messages::context::BlobQueue;
 use rhio_nats::state::StateError;
 use rhio_objects::blob_requests::BlobRequests;

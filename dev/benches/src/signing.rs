@@ -5,8 +5,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use anyhow::Context as _;
 use bytes::Bytes;
 use rhio_client::{Message, Publisher};
-use rhio_core::messages::headers;
-use rhio_core::messages::signed::{HEADER, MessageRef, sign, verify_block};
+use rhio_core::headers;
+use rhio_core::signed::{HEADER, MessageRef, sign, verify_block};
 use serde_json::json;
 use testkit::{NatsOptions, NatsServer, create_stream};
 

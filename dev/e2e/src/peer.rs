@@ -10,7 +10,7 @@ use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::log::manifest::{Manifest, ManifestEntry};
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::{CanonicalRecord, Position, SourceRecord};
-use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::log::tail::Tail;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState, Pull, Want, encode_batch};
 use rhio_net::connection::{CloseReason, Connection};

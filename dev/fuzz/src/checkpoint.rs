@@ -8,9 +8,10 @@ use bytes::Bytes;
 use rhio_core::id::LogId;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Operation, OperationError};
-use rhio_core::objects::publisher::resume::Commits;
-use rhio_core::objects::subscriber::replica::{CatalogCopies, CatalogReplica};
-use rhio_core::objects::subscriber::transfer_plan::{Deletes, Selector, TransferPlan};
+use rhio_core::object::deletes::Deletes;
+use rhio_objects_proto::publisher::resume::Commits;
+use rhio_objects_proto::subscriber::replica::{CatalogCopies, CatalogReplica};
+use rhio_objects_proto::subscriber::transfer_plan::{Selector, TransferPlan};
 
 use crate::{seeds, world};
 

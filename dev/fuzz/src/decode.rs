@@ -3,6 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use p2panda_core::SigningKey;
 use rhio_core::codec::Decoder;
+use rhio_core::headers::{Stamp, TtlPolicy, restore};
 use rhio_core::id::OpHash;
 use rhio_core::log::body::{Body, BodyContent, MAX_BODY_LEN};
 use rhio_core::log::catalog::progress::{MAX_RANGES, Progress};
@@ -15,7 +16,6 @@ use rhio_core::log::omission::{Omission, SignedOmission};
 use rhio_core::log::operation::MAX_OPERATION_LEN;
 use rhio_core::log::record::{CanonicalRecord, Position, RecordParts};
 use rhio_core::log::total::Total;
-use rhio_core::messages::headers::{Stamp, TtlPolicy, restore};
 use rhio_core::object::{Attributes, MAX_ATTRIBUTES, MAX_ATTRIBUTES_LEN, MAX_ETAG_LEN, MAX_KEY_LEN, OWN_PREFIX};
 use rhio_core::peers::advertisement::{Advertisement, Advertisements, SignedAdvertisement};
 use rhio_core::peers::grant::{Grant, MAX_LOGS as MAX_CHARTERED, Offer, SignedGrant};

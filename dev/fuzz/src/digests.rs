@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use rhio_core::log::record::Position;
-use rhio_core::messages::verify::content::Fingerprinter;
-use rhio_core::messages::verify::wire::{FingerprintEntry, PublishedMessage, Query, Request, Response};
 use rhio_core::subject::Filter;
+use rhio_messages_proto::verify::content::Fingerprinter;
+use rhio_messages_proto::verify::wire::{FingerprintEntry, PublishedMessage, Query, Request, Response};
 
 const FINGERPRINTER: Fingerprinter = Fingerprinter { salt: 7, deep: false };
 

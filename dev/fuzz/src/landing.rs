@@ -6,8 +6,9 @@ use bytes::Bytes;
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::progress::Progress;
 use rhio_core::log::catalog::{CatalogEntry, Put, Unread};
+use rhio_core::object::deletes::Deletes;
 use rhio_core::object::{Attributes, ObjectKey};
-use rhio_core::objects::subscriber::transfer_plan::{Deletes, Lag, Outcome, Refusal, Task, TransferPlan};
+use rhio_objects_proto::subscriber::transfer_plan::{Lag, Outcome, Refusal, Task, TransferPlan};
 
 /// A script of events.
 pub fn run(input: &[u8]) {

@@ -5,9 +5,9 @@ use rhio_core::id::{OpHash, OpSeq};
 use rhio_core::log::operation::Head;
 use rhio_core::log::record::{Position, SourceRecord};
 use rhio_core::log::session::{Session, Step};
-use rhio_core::messages::select::{Selected, Selection};
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
+use rhio_core::wire::select::{Selected, Selection};
 
 use crate::world::{self, World};
 

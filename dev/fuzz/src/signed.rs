@@ -6,9 +6,9 @@ use bytes::Bytes;
 use data_encoding::BASE64;
 use p2panda_core::SigningKey;
 use rhio_core::codec::Decoder;
+use rhio_core::headers::{block, get};
 use rhio_core::log::record::CanonicalRecord;
-use rhio_core::messages::headers::{block, get};
-use rhio_core::messages::signed::{HEADER, MessageRef, Order, Place, Signature, sign, verify_block};
+use rhio_core::signed::{HEADER, MessageRef, Order, Place, Signature, sign, verify_block};
 
 /// First byte of an input whose rest is a message.
 const MESSAGE: u8 = 0;

@@ -7,9 +7,10 @@ use rhio_core::log::chain::Chain;
 use rhio_core::log::descriptor::{Kind, LogDescriptor, Source};
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::{CanonicalRecord, Position, SourceRecord};
-use rhio_core::messages::publisher::signer::{SignedBatch, Signer, Tail};
+use rhio_core::log::tail::{SignedBatch, Tail};
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
+use rhio_messages_proto::publisher::signer::Signer;
 
 /// Subjects of the records.
 const SUBJECTS: [&str; 4] = ["a.x", "a.y", "a.y.z", "b.x"];

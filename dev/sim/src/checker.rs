@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rhio_core::id::LogId;
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::messages::identity::source::precedes;
 use rhio_core::subject::Filter;
+use rhio_messages_proto::identity::source::precedes;
 
 use crate::base::{NodeId, name};
 use crate::excuse::{Excuse, Findings};

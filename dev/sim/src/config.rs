@@ -1,6 +1,6 @@
 //! What a run is made of.
 
-use rhio_core::messages::subscriber::write_strategy::{StreamCapabilities, WriteOptions};
+use rhio_core::jetstream::capabilities::{StreamCapabilities, WriteOptions};
 use rhio_core::subject::Filter;
 
 use crate::base::NodeId;

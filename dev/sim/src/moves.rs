@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::scope::ScopeMark;
 use rhio_core::log::catalog::{CatalogEntry, Put};
+use rhio_core::object::deletes::Deletes;
 use rhio_core::object::{Attributes, ObjectKey};
-use rhio_core::objects::moves;
-use rhio_core::objects::publisher::inventory::Inventory;
-use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScanScheduler, ScannedObject};
-use rhio_core::objects::subscriber::transfer_plan::{Deletes, Outcome, Task, TransferPlan};
+use rhio_objects_proto::moves;
+use rhio_objects_proto::publisher::inventory::Inventory;
+use rhio_objects_proto::publisher::scan::{ScanRequest, ScanResult, ScanScheduler, ScannedObject};
+use rhio_objects_proto::subscriber::transfer_plan::{Outcome, Task, TransferPlan};
 
 use crate::rng::Rng;
 

@@ -12,10 +12,12 @@ use pyo3::PyClass;
 use pyo3::create_exception;
 use pyo3::exceptions::{PyOSError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
+use rhio_core::headers;
+use rhio_core::headers::block;
 use rhio_core::id::{OpSeq, PublicKey};
 use rhio_core::log::operation::Head;
-use rhio_core::messages::headers::{self, block};
-use rhio_core::messages::signed::{self, Forked, HEADER, MessageRef, Order, Place, Proof, SubjectMapping};
+use rhio_core::signed;
+use rhio_core::signed::{Forked, HEADER, MessageRef, Order, Place, Proof, SubjectMapping};
 use rhio_key::Identity;
 use rhio_key::memory::{Ends, Memory, MemoryError, Page};
 

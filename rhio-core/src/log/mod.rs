@@ -11,15 +11,15 @@ pub mod chain;
 pub mod commit;
 pub mod descriptor;
 pub mod fork;
+pub mod losses;
 pub mod manifest;
 pub mod omission;
 pub mod operation;
-#[cfg(feature = "unstable")]
-#[allow(missing_docs)]
 pub mod query;
 pub mod record;
 pub mod session;
 pub mod start;
+pub mod tail;
 pub mod total;
 pub(crate) mod watch;
 pub mod writer;

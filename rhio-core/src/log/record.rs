@@ -118,7 +118,7 @@ impl SubjectProof {
 }
 
 /// Computes the digests of a batch's records, and hashes a subject that repeats only once.
-pub(crate) struct BatchHasher {
+pub struct BatchHasher {
     /// A direct-mapped cache. A subject replaces any other in its slot, so a collision costs only a hash.
     subjects: [Option<CachedSubject>; CACHE_SLOTS],
 }
@@ -130,11 +130,13 @@ struct CachedSubject {
     hash: blake3::Hash,
 }
 
-impl BatchHasher {
-    pub fn new() -> Self {
+impl Default for BatchHasher {
+    fn default() -> Self {
         Self { subjects: [None; CACHE_SLOTS] }
     }
+}
 
+impl BatchHasher {
     /// The same as [`CanonicalRecord::digest`].
     pub fn digest(&mut self, record: &CanonicalRecord) -> Digest {
         record.proof().combine(&self.hash_subject(record.subject()))
@@ -236,7 +238,7 @@ fn read_parts(reader: &mut Decoder) -> Result<RecordParts, DecodeError> {
 }
 
 /// Decodes and validates a subject. It is later written into a NATS protocol line, which it must not terminate.
-pub(crate) fn read_subject(reader: &mut Decoder) -> Result<Bytes, DecodeError> {
+pub fn read_subject(reader: &mut Decoder) -> Result<Bytes, DecodeError> {
     let len = usize::from(reader.u16("subject length")?);
     let subject = reader.take(len, "subject")?;
     check_subject(&subject).map_err(|_| DecodeError::Invalid("subject"))?;

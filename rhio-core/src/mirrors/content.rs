@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::messages::headers::{CRLF, VERSION, lines};
+use crate::headers::{CRLF, VERSION, lines};
 
 /// The server removes the headers whose line starts with one of these.
 const DROPPED: [&[u8]; 3] = [b"Nats-Expected-", b"Nats-Batch-", b"Nats-Request-Info:"];

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::StreamState;
 use super::capacity::{Limits, Usage};
-use crate::objects::subscriber::transfer_plan::is_mass_delete;
+use crate::object::deletes::is_mass_delete;
 
 /// Removals within this time count together, in milliseconds.
 const WINDOW_MS: u64 = 60_000;

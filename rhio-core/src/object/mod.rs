@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+pub use side_files::{SIDE_FILE_FOLDER, is_side_file};
 use thiserror::Error;
 
-#[cfg(not(feature = "unstable"))]
-pub(crate) use side_files::{SIDE_FILE_FOLDER, is_side_file};
-#[cfg(feature = "unstable")]
-pub use side_files::{SIDE_FILE_FOLDER, is_side_file};
-
+pub mod deletes;
+pub mod keys;
 mod side_files;
+pub mod sizes;
 
 /// Maximum length of an S3 key, in bytes of UTF-8.
 pub const MAX_KEY_LEN: usize = 1024;

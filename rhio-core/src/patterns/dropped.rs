@@ -4,8 +4,7 @@
 //! only when another stream of the same author needs one.
 
 use super::facts::{Context, Record, SourceId, StreamKind};
-use crate::messages::capture;
-use crate::subject::Filter;
+use crate::subject::{Filter, capture};
 
 fn covers(subjects: &[Filter], subject: &Filter) -> bool {
     subjects.iter().any(|it| it.covers(subject))

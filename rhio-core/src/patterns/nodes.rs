@@ -3,11 +3,11 @@
 use super::expansion::Expansion;
 use super::facts::{Author, Context};
 use super::report::{Outcome, Reason, Report};
-use crate::messages::subject_map::SubjectMap;
 use crate::settings::patterns::NODE_VARIABLE;
 use crate::settings::router::{Conflict, PeerRef, SubscribeSubject};
 use crate::settings::streams::is_jetstream_name;
 use crate::subject::Filter;
+use crate::subject::map::SubjectMap;
 
 pub fn expand(cx: &Context, expansion: &mut Expansion) {
     for template in &cx.configured.subscribe.subject_patterns {

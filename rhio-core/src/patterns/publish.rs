@@ -7,13 +7,13 @@ use super::facts::{Context, Input, LocalStream, Record, StreamKind};
 use super::listing::{MAX_SOURCES, MAX_SUBJECT_BYTES, MAX_SUBJECTS, Source, SourceKind, subject_bytes};
 use super::mirrors;
 use super::report::{Outcome, Reason, Report};
-use crate::messages::capture::is_store;
 use crate::peers::access::{Access, Readers};
 use crate::settings::patterns::{is_bucket_name, matches};
 use crate::settings::router::{PeerRef, PublishBucket, PublishStreams, PublishSubject, SharedConsumers};
 use crate::settings::streams::is_jetstream_name;
-use crate::sources::fan_out::DEFAULT_MAX_DIRECT;
+use crate::sources::redirect::DEFAULT_MAX_DIRECT;
 use crate::subject::Filter;
+use crate::subject::capture::is_store;
 
 pub const STREAMS: &str = "publish.streams";
 pub const BUCKETS: &str = "publish.s3_buckets";

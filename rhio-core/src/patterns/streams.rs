@@ -11,9 +11,9 @@ use super::facts::{Author, Context, Input, Record, SourceId, StreamKind};
 use super::listing::{Cause, MAX_SUBJECT_BYTES, SourceKind, subject_bytes};
 use super::report::{Outcome, Reason, Report};
 use crate::id::PublicKey;
-use crate::messages::capture::{self, SubjectsError};
 use crate::settings::router::{CreateStream, PeerRef, SubscribeStreams, SubscribeSubject};
-use crate::subject::Filter;
+use crate::subject::capture::SubjectsError;
+use crate::subject::{Filter, capture};
 
 pub const SECTION: &str = "subscribe.streams";
 

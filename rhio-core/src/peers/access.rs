@@ -34,7 +34,6 @@ pub enum Readers {
 
 impl Readers {
     /// The readers that either admits.
-    #[cfg(feature = "unstable")]
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
         match (self, other) {

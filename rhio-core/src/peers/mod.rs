@@ -5,7 +5,6 @@ pub mod address_book;
 pub mod advertisement;
 pub mod grant;
 pub mod introduction;
-#[cfg(feature = "unstable")]
 pub mod limits;
 pub mod mdns;
 pub mod record;

@@ -4,11 +4,9 @@ pub mod address;
 pub mod nats;
 pub mod net;
 pub mod only_peer;
-#[allow(missing_docs)]
+pub mod overlap;
 pub mod patterns;
-#[allow(missing_docs)]
 pub mod router;
-#[allow(missing_docs)]
+pub mod start;
 pub mod streams;
-#[allow(missing_docs)]
 pub mod traces;

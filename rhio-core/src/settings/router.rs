@@ -9,17 +9,17 @@ use super::net::NodeEndpoint;
 pub use super::patterns::Selector;
 pub use super::streams::{ConsumerPatterns, CreateStream, SharedConsumers};
 use crate::id::PublicKey;
-use crate::messages::signed::Signatures;
-use crate::messages::subject_map::SubjectMap;
-use crate::messages::subscriber::overlap;
-pub use crate::messages::subscriber::overlap::Conflict;
-pub use crate::messages::subscriber::start::Start;
-pub use crate::messages::subscriber::write_strategy::WriteOptions;
-pub use crate::objects::keys::{KeyFilter, KeyPatterns};
-pub use crate::objects::subscriber::transfer_plan::Deletes;
+pub use crate::jetstream::capabilities::WriteOptions;
+pub use crate::object::deletes::Deletes;
+pub use crate::object::keys::{KeyFilter, KeyPatterns};
 use crate::peers::access::{Access, Readers};
 use crate::secret::Secret;
+use crate::settings::overlap;
+pub use crate::settings::overlap::Conflict;
+pub use crate::settings::start::Start;
+use crate::signed::Signatures;
 use crate::subject::Filter;
+use crate::subject::map::SubjectMap;
 
 /// Region that S3 requests are signed for, unless set.
 pub const DEFAULT_S3_REGION: &str = "eu-central-1";

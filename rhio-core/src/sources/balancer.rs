@@ -10,17 +10,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::backoff::Backoff;
-use crate::id::{LogId, PublicKey};
-use crate::log::catalog::progress::Progress;
-use crate::objects::subscriber::transfer_plan::MAX_SMALL_OBJECT_SIZE;
-
-#[allow(deprecated)]
-pub use deferral::Deferral;
 use latency::Latency;
 use throughput::Throughput;
 
-mod deferral;
+use crate::backoff::Backoff;
+use crate::id::{LogId, PublicKey};
+use crate::log::catalog::progress::Progress;
+use crate::object::sizes::MAX_SMALL_OBJECT_SIZE;
+
 mod latency;
 mod throughput;
 

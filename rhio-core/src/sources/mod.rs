@@ -1,8 +1,6 @@
 //! Selects the node that serves a log or an object: its author or a replica.
 
 pub mod balancer;
-pub mod fan_out;
+pub mod loss_bounds;
 pub mod providers;
-#[cfg(feature = "unstable")]
-#[allow(missing_docs)]
 pub mod redirect;

@@ -17,5 +17,8 @@ mod subscriber;
 pub use author::{ContentDecision, RedirectRequest, Redirects, ReplicaCandidate, ReplicaCoverage};
 pub use subscriber::{DIAL_TIMEOUT, Referral, redirect_targets};
 
+/// The default number of subscribers that an author serves directly.
+pub const DEFAULT_MAX_DIRECT: u32 = 8;
+
 #[cfg(test)]
 mod tests;

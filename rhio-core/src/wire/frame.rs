@@ -201,7 +201,6 @@ pub fn encode_batch_with<'a>(
 }
 
 /// Like [`encode_batch_with`], but the frame is the concatenation of the chunks. A large record is not copied.
-#[cfg(feature = "unstable")]
 pub fn encode_batch_chunks<'a>(
     operation: &Bytes,
     slots: impl Iterator<Item = SlotRef<'a>> + Clone,

@@ -11,14 +11,15 @@ mod fields;
 pub mod frame;
 pub mod packed;
 pub mod pull;
+pub mod reclaim;
 pub mod relay;
+pub mod select;
 pub mod state;
+pub mod violation;
 
 pub use batch::{Absent, Batch, MAX_BATCH_LEN, Slot, TARGET_BATCH_LEN};
 pub use close::CloseCode;
 pub use fields::HEADER_LEN;
-#[cfg(feature = "unstable")]
-pub use frame::encode_batch_chunks;
-pub use frame::{Frame, FrameHeader, MAX_LOGS, VERSION, encode_batch, encode_batch_with};
+pub use frame::{Frame, FrameHeader, MAX_LOGS, VERSION, encode_batch, encode_batch_chunks, encode_batch_with};
 pub use pull::{Floor, Interest, MAX_FLOORS, Pull, Want};
 pub use state::LogState;

@@ -11,9 +11,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use zstd::bulk::{Compressor, Decompressor};
 
-use crate::codec::DecodeError;
-
 use super::fields::{BATCH, HEADER_LEN};
+use crate::codec::DecodeError;
 
 /// The flag in the kind byte that marks a compressed payload.
 pub(super) const COMPRESSED: u8 = 0x80;
@@ -80,7 +79,6 @@ fn compress_after(offset: usize, payload: &[u8], effort: Effort) -> Option<Bytes
 }
 
 /// Compresses the payload of another frame than a batch, under the conditions of [`pack`].
-#[cfg(feature = "unstable")]
 pub fn pack_payload(payload: &[u8], effort: Effort) -> Option<Bytes> {
     (payload.len() >= MIN_PAYLOAD_LEN).then(|| compress_after(0, payload, effort)).flatten().map(BytesMut::freeze)
 }
@@ -89,7 +87,6 @@ pub fn pack_payload(payload: &[u8], effort: Effort) -> Option<Bytes> {
 ///
 /// # Errors
 /// If the result would exceed `max` bytes, or the data is corrupt.
-#[cfg(feature = "unstable")]
 pub fn unpack_payload(payload: Bytes, max: usize) -> Result<Bytes, DecodeError> {
     decompress(payload, max)
 }

@@ -39,11 +39,11 @@ impl Floor {
     }
 
     /// Whether it covers every subject of `filter` up to `position`.
-    pub(crate) fn covers(&self, position: Position, filter: &Filter) -> bool {
+    pub fn covers(&self, position: Position, filter: &Filter) -> bool {
         self.reaches(position) && self.filter.covers(filter)
     }
 
-    pub(crate) fn reaches(&self, position: Position) -> bool {
+    pub fn reaches(&self, position: Position) -> bool {
         position.seq <= self.through.seq && position.time <= self.through.time
     }
 }

@@ -1,4 +1,4 @@
-//! The model test of buckets, and the proof formats.
+//! The proof formats.
 
 #![allow(
     clippy::unwrap_used,
@@ -8,5 +8,4 @@
     reason = "a test fails by a panic"
 )]
 
-mod buckets;
 mod proofs;

@@ -12,11 +12,11 @@ use futures_util::future::join_all;
 use parking_lot::RwLock;
 use rhio_api::model::{Check, CheckState};
 use rhio_api::times::rfc3339;
-use rhio_core::objects::publisher::polling;
 use rhio_nats::client::Client;
 use rhio_nats::client::inspector::AccountInspector;
 use rhio_nats::connection::idle::idle_interval;
 use rhio_nats::state::StateStore;
+use rhio_objects_proto::publisher::polling;
 use rhio_router::{BucketUse, Buckets, Diagnostic, ErrorCode, LastError};
 
 use super::s3_retries::RetryTracker;

@@ -1,7 +1,7 @@
 //! Keeps the KV bucket equal to the resolved view. Repairs write only the keys that differ, so watchers keep working.
 
 use bytes::Bytes;
-use rhio_core::messages::verify::content::is_tombstone;
+use rhio_core::headers::markers::is_tombstone;
 use rhio_crdt::{id_from_kv_key, kv_key};
 use tracing::info;
 

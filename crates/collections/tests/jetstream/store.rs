@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_nats::jetstream::{self, kv, stream};
 use bytes::Bytes;
 use rhio_collections::store::{Op, Part, Rejection, Slot, Store, view_key};
-use rhio_core::messages::verify::content::is_tombstone;
+use rhio_core::headers::markers::is_tombstone;
 use rhio_core::secret::Secret;
 use rhio_core::settings::nats::{Credentials, Nats};
 use rhio_crdt::Token;

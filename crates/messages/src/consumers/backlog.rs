@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use rhio_core::id::PublicKey;
-use rhio_core::messages::consumers::cursor::is_selected;
-use rhio_core::messages::consumers::tally::{Backlog, Checksum};
 use rhio_core::settings::streams::is_jetstream_name;
 use rhio_core::subject::Filter;
+use rhio_messages_proto::consumers::cursor::is_selected;
+use rhio_messages_proto::consumers::tally::{Backlog, Checksum};
 use rhio_nats::consumers::{self, ConsumerSnapshot};
 use rhio_nats::read::Content;
 use rhio_nats::source::SourceStream;

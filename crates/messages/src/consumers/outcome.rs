@@ -5,9 +5,9 @@
 
 use anyhow::{Context as _, Result};
 use rhio_api::model::ConsumerRole;
-use rhio_core::messages::consumers::cursor::ConsumerCursor;
-use rhio_core::messages::consumers::promotion::PromotionCandidate;
-use rhio_core::messages::consumers::roles::{ConsumerAtSite, SiteRelation};
+use rhio_messages_proto::consumers::cursor::ConsumerCursor;
+use rhio_messages_proto::consumers::promotion::PromotionCandidate;
+use rhio_messages_proto::consumers::roles::{ConsumerAtSite, SiteRelation};
 use rhio_nats::consumers::ConsumerSnapshot;
 
 use crate::consumer_state::{BackwardScan, RoundCache};

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use rhio_api::model::ConsumerRole;
-use rhio_core::messages::consumers::cursor::{ConsumerCursor, DestinationVisitor, StopReason};
-use rhio_core::messages::consumers::promotion::PromotionMode;
-use rhio_core::messages::consumers::roles::{Role, SiteRelation};
+use rhio_messages_proto::consumers::cursor::{ConsumerCursor, DestinationVisitor, StopReason};
+use rhio_messages_proto::consumers::promotion::PromotionMode;
+use rhio_messages_proto::consumers::roles::{Role, SiteRelation};
 use rhio_nats::consumers::{Change, Mode};
 use rhio_replication::consumer_config as config;
 use tokio::time::Instant;

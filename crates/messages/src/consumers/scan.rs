@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
+use rhio_core::headers;
 use rhio_core::id::LogId;
-use rhio_core::messages::consumers::cursor::{ConsumerCursor, DestinationVisitor, Location};
-use rhio_core::messages::headers;
 use rhio_core::subject::Filter;
+use rhio_messages_proto::consumers::cursor::{ConsumerCursor, DestinationVisitor, Location};
 use rhio_nats::read::range::RangeReader;
 use rhio_nats::read::{Content, ScannedMessage};
 use tokio::time::Instant;

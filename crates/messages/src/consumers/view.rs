@@ -7,9 +7,9 @@
 //! A `cursor` is the scan that moved a copy. It is `completed` once it has passed all that the source has acknowledged.
 
 use rhio_api::model::{ActiveSite, ConsumerRole, FollowedConsumer};
-use rhio_core::messages::consumers::cursor::StopReason;
-use rhio_core::messages::consumers::roles::{Role, SiteRelation};
 use rhio_core::settings::router::ConsumerPatterns;
+use rhio_messages_proto::consumers::cursor::StopReason;
+use rhio_messages_proto::consumers::roles::{Role, SiteRelation};
 use rhio_nats::consumers::ConsumerSnapshot;
 use rhio_replication::consumer_config as config;
 use rhio_replication::runtime::clock::now_millis;

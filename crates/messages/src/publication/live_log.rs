@@ -13,9 +13,9 @@ use rhio_core::id::{LogId, OpSeq, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::SourceRecord;
-use rhio_core::messages::publisher::signer::{SignedBatch, Tail};
-use rhio_core::messages::queue::{SubscriberAck, SubscriberAcks};
+use rhio_core::log::tail::{SignedBatch, Tail};
 use rhio_core::wire::batch::TARGET_BATCH_LEN;
+use rhio_messages_proto::queue::{SubscriberAck, SubscriberAcks};
 use rhio_nats::source::SourceStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Duration, Instant};
@@ -304,8 +304,8 @@ mod tests {
     use rhio_core::budget::Budget;
     use rhio_core::log::descriptor::Source;
     use rhio_core::log::record::{CanonicalRecord, Position};
-    use rhio_core::messages::publisher::signer::Signer;
     use rhio_core::subject::Filter;
+    use rhio_messages_proto::publisher::signer::Signer;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! The errors that stop the task which signs a source stream into a log, and their error codes. The task then restarts.
 
-use rhio_core::messages::publisher::ingest::recovery::RecoveryCause;
+use rhio_messages_proto::publisher::ingest::recovery::RecoveryCause;
 use rhio_nats::source::SourceError;
 use rhio_nats::state::StateError;
 use rhio_replication::status::diagnostic::ErrorCode;

@@ -6,13 +6,13 @@
 
 use std::cmp::Reverse;
 
+use rhio_core::headers;
 use rhio_core::id::PublicKey;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers;
-use rhio_core::messages::identity::source::{ListedInLog, SourceEvidence, fits_before, precedes};
 use rhio_core::subject::Filter;
+use rhio_messages_proto::identity::source::{ListedInLog, SourceEvidence, fits_before, precedes};
 use rhio_nats::read::Content;
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_replication::runtime::clock::now_nanos;

@@ -2,7 +2,7 @@
 //!
 //! The [`worker`] runs one [`session`] after another. A session signs batches of messages, stores the signed entries in
 //! rhio's own JetStream stream, and keeps the latest batches in a ring buffer. For each message,
-//! [`rhio_core::messages::publisher::ingest`] decides whether it is signed, acknowledged or counted as lost.
+//! [`rhio_messages_proto::publisher::ingest`] decides whether it is signed, acknowledged or counted as lost.
 //! [`served_log`] sends from the ring buffer, or reads the source stream again for a subscriber that is further behind.
 
 pub mod error;

@@ -4,7 +4,7 @@
 use futures_util::future::BoxFuture;
 use rhio_core::id::{OpSeq, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::log::tail::Tail;
 use rhio_core::subject::Filter;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::subject::StateSubject;

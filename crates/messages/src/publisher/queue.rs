@@ -1,4 +1,4 @@
-//! The IO for publishing a queue. [`rhio_core::messages::queue`] decides.
+//! The IO for publishing a queue. [`rhio_messages_proto::queue`] decides.
 //!
 //! rhio acknowledges a queued message once a subscriber has stored it; the queue is then *drained* up to there. A
 //! stranded message stays queued until a receipt covers it, or an operator deletes it.
@@ -9,11 +9,11 @@ use rhio_core::id::{LogId, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
-use rhio_core::messages::publisher::ingest::recovery::RecoveryCause;
-use rhio_core::messages::queue::drained::Drained;
-use rhio_core::messages::queue::lookup::LookupReads;
-use rhio_core::messages::queue::{AckLedger, QueueStall};
 use rhio_core::receipts::format::{Receipt, ReceiptScope};
+use rhio_messages_proto::publisher::ingest::recovery::RecoveryCause;
+use rhio_messages_proto::queue::drained::Drained;
+use rhio_messages_proto::queue::lookup::LookupReads;
+use rhio_messages_proto::queue::{AckLedger, QueueStall};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateReader, StateStore};
 use rhio_replication::receipts::chain::{ChainCheck, LogState};

@@ -10,12 +10,13 @@ use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::log::record::Position;
-use rhio_core::messages::publisher::ingest::recovery::RecoveryCause;
-pub use rhio_core::messages::publisher::signer::Writable as Recovered;
-use rhio_core::messages::publisher::signer::{
-    self, KnownLog, Origin, OwnLog, OwnLogs, ReclaimOutcome, RolloverReason, SourceEnd, Tail, TailRecord,
-};
+use rhio_core::log::tail::Tail;
 use rhio_core::peers::grant::Offer;
+use rhio_core::wire::reclaim::{OwnLog, ReclaimOutcome};
+use rhio_messages_proto::publisher::ingest::recovery::RecoveryCause;
+use rhio_messages_proto::publisher::signer;
+pub use rhio_messages_proto::publisher::signer::Writable as Recovered;
+use rhio_messages_proto::publisher::signer::{KnownLog, Origin, OwnLogs, RolloverReason, SourceEnd, TailRecord};
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::state::{LogSubject, StateError};
 use rhio_replication::recovery::RecoverySource;

@@ -2,7 +2,7 @@
 //!
 //! A subscriber acknowledges only a position in the signed log, and may have passed messages without storing them. It
 //! may have skipped them, or its pull may have had a watermark, for example because an earlier log listed the same
-//! messages. So only messages that were [sent](rhio_core::messages::queue::sent) are acknowledged at the queue. Others
+//! messages. So only messages that were [sent](rhio_messages_proto::queue::sent) are acknowledged at the queue. Others
 //! need a receipt. There is one record for each log and subscription (a peer and its subjects).
 
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use std::sync::Arc;
 use rhio_core::id::{OpSeq, PublicKey, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::queue::sent::{PayloadStatus, RequestedPayloads, Sent};
-use rhio_core::messages::queue::{LogOffset, SubscriberAck};
+use rhio_messages_proto::queue::sent::{PayloadStatus, RequestedPayloads, Sent};
+use rhio_messages_proto::queue::{LogOffset, SubscriberAck};
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::subject::{StatePattern, StateSubject};
 use rhio_nats::state::{RecordHandle, StateError, StateStore};

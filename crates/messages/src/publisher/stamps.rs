@@ -5,11 +5,11 @@
 
 use std::collections::HashMap;
 
+use rhio_core::headers;
 use rhio_core::id::SourceSeq;
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers;
-use rhio_core::messages::subscriber::original;
 use rhio_core::subject::Filter;
+use rhio_messages_proto::subscriber::original;
 use rhio_nats::read::{Content, ScannedMessage};
 use rhio_nats::source::{SourceError, SourceStream};
 

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use rhio_core::messages::publisher::ingest::losses::LossHistory;
-use rhio_core::messages::publisher::ingest::recovery::RecoveryCause;
+use rhio_messages_proto::publisher::ingest::losses::LossHistory;
+use rhio_messages_proto::publisher::ingest::recovery::RecoveryCause;
 use rhio_nats::source::SourceError;
 use rhio_replication::runtime::supervisor::{self, BoxedTask, RetryAction, Supervised, Worker, WriteConflicts};
 

@@ -7,10 +7,10 @@
 use anyhow::Result;
 use rhio_core::id::{LocalSeq, OpSeq};
 use rhio_core::log::record::Position;
-use rhio_core::messages::identity::index::DestinationIndex;
 use rhio_core::ranges::Ranges;
 use rhio_core::receipts::coverage::{Audit, MAX_RANGES, StoredRangeBuilder, has_losses};
 use rhio_core::subject::Filter;
+use rhio_messages_proto::identity::index::DestinationIndex;
 use rhio_nats::read::{Content, ScannedMessage};
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;

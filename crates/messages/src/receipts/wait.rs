@@ -11,15 +11,15 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::BoxFuture;
+use rhio_core::headers;
 use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::operation::Operation;
-use rhio_core::messages::headers;
-use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::log::tail::Tail;
 use rhio_core::ranges::Ranges;
 use rhio_core::receipts::format::Receipt;
-use rhio_core::receipts::messages::{MessageBarrier, UnlistedMessage};
 use rhio_core::receipts::missing::{MissingItems, Reason};
 use rhio_core::subject::Filter;
+use rhio_messages_proto::barrier::{MessageBarrier, UnlistedMessage};
 use rhio_nats::read::Content;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;

@@ -7,8 +7,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use rhio_core::messages::subscriber::applier::Cursor;
-use rhio_core::messages::subscriber::dedup::Recheck;
+use rhio_messages_proto::subscriber::applier::Cursor;
+use rhio_messages_proto::subscriber::dedup::Recheck;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 

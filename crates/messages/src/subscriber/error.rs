@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use rhio_core::id::{LocalSeq, PublicKey, SourceSeq};
-use rhio_core::messages::subscriber::applier::Violation;
-use rhio_core::messages::subscriber::burst::OutOfOrder;
-use rhio_core::messages::subscriber::dedup::Recheck;
-use rhio_core::messages::subscriber::write_strategy::SessionEnd;
-use rhio_core::messages::subscriber::writer::{ACK_TIMEOUT, DestinationError, ELECTION_TIMEOUT, WriteError};
+use rhio_core::jetstream::capabilities::SessionEnd;
 use rhio_core::sources::providers::Gap;
 use rhio_core::subject::Filter;
+use rhio_core::wire::violation::Violation;
+use rhio_messages_proto::subscriber::burst::OutOfOrder;
+use rhio_messages_proto::subscriber::dedup::Recheck;
+use rhio_messages_proto::subscriber::writer::{ACK_TIMEOUT, DestinationError, ELECTION_TIMEOUT, WriteError};
 use rhio_nats::fault::ServerFault;
 use rhio_nats::sink::SinkError;
 use rhio_nats::state::StateError;

@@ -8,6 +8,7 @@ mod access;
 mod create;
 mod discards;
 mod error;
+mod found;
 mod manifests;
 pub mod recovery;
 mod replica_lag;

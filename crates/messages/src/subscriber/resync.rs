@@ -7,16 +7,16 @@
 use std::collections::HashSet;
 
 use futures_util::future::BoxFuture;
+use rhio_core::headers::markers::is_server_marker;
 use rhio_core::id::{LocalSeq, OpSeq, SourceSeq};
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
-use rhio_core::messages::identity::index::DestinationIndex;
-use rhio_core::messages::identity::source::precedes;
-use rhio_core::messages::subscriber::applier::{Applier, Cursor, FoundRecords, Write};
-use rhio_core::messages::subscriber::backfill::{BackfillBudget, DestinationUsage, Usage};
-use rhio_core::messages::verify::content::is_server_marker;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
+use rhio_messages_proto::identity::index::DestinationIndex;
+use rhio_messages_proto::identity::source::precedes;
+use rhio_messages_proto::subscriber::applier::{Applier, Cursor, FoundRecords, Write};
+use rhio_messages_proto::subscriber::backfill::{BackfillBudget, DestinationUsage, Usage};
 use rhio_nats::jetstream::facts::StreamFacts;
 use rhio_nats::sink::{Server, Sink, SinkError};
 use rhio_net::connection::Connection;

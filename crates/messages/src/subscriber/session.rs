@@ -1,7 +1,7 @@
 //! The event loop that replicates one signed log into a destination stream. [`open`] starts it.
 //!
 //! The provider sends batches, each an operation with its records. The
-//! [`Applier`](rhio_core::messages::subscriber::applier::Applier) verifies each, and the writer publishes it. Once the
+//! [`Applier`](rhio_messages_proto::subscriber::applier::Applier) verifies each, and the writer publishes it. Once the
 //! destination has acknowledged them, operations are committed to the state stream as the checkpoint, and acknowledged
 //! to the provider.
 
@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, OptionFuture};
 use rhio_core::id::{LocalSeq, LogId, OpSeq, PublicKey};
+use rhio_core::jetstream::capabilities::SessionEnd;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
+use rhio_core::log::tail::Tail;
 use rhio_core::log::total::Total;
-use rhio_core::messages::publisher::signer::Tail;
-use rhio_core::messages::subscriber::applier::{Applier, Cursor};
-use rhio_core::messages::subscriber::dedup::DedupGuard;
-use rhio_core::messages::subscriber::write_strategy::SessionEnd;
-use rhio_core::messages::subscriber::writer::ACK_TIMEOUT;
 use rhio_core::sources::providers::Gap;
 use rhio_core::wire::{Batch, CloseCode, Frame, LogState};
+use rhio_messages_proto::subscriber::applier::{Applier, Cursor};
+use rhio_messages_proto::subscriber::dedup::DedupGuard;
+use rhio_messages_proto::subscriber::writer::ACK_TIMEOUT;
 use rhio_nats::sink::{SinkError, TransformedRecords};
 use rhio_nats::state::{LogSubject, StateError};
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};

@@ -1,10 +1,12 @@
 //! Distinguishes the messages that a destination stream has replaced by design, through a per-subject limit or a rollup,
 //! from those that it has lost. `rhio verify` and `rhio resync` use it.
 
+use rhio_core::headers;
+use rhio_core::headers::HeaderFlags;
+use rhio_core::headers::markers::is_server_marker;
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers::{self, HeaderFlags};
-use rhio_core::messages::verify::content::{is_server_marker, is_versioned};
 use rhio_core::subject::Filter;
+use rhio_messages_proto::verify::content::is_versioned;
 use rhio_nats::jetstream::facts::StreamFacts;
 use rhio_nats::read::ScannedMessage;
 use rhio_nats::sink::{SinkError, is_queryable};

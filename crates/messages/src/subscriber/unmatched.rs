@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rhio_core::id::SourceSeq;
-use rhio_core::messages::subscriber::start::Start;
+use rhio_core::settings::start::Start;
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_replication::runtime::supervisor::BoxedTask;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};

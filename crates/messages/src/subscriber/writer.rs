@@ -12,14 +12,15 @@ use std::sync::Arc;
 use destination::NatsDestination;
 use exclusive::Exclusive;
 use rhio_core::id::{LocalSeq, PublicKey, SourceSeq};
+use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::messages::subscriber::acknowledged::Acknowledged;
-use rhio_core::messages::subscriber::applier::{Applier, Outgoing, Write};
-use rhio_core::messages::subscriber::writer::{
-    ACK_TIMEOUT, CheckpointLen, Destination, Group, IngestQueue, StoredOperation, Writer, WriterConfig,
-};
 use rhio_core::ranges::Ranges;
 use rhio_core::wire::LogState;
+use rhio_messages_proto::subscriber::acknowledged::Acknowledged;
+use rhio_messages_proto::subscriber::applier::{Applier, Write};
+use rhio_messages_proto::subscriber::writer::{
+    ACK_TIMEOUT, CheckpointLen, Destination, Group, IngestQueue, StoredOperation, Writer, WriterConfig,
+};
 use rhio_nats::sink::Sink;
 use rhio_nats::state::{IngestLimit, StateStore};
 use tokio::time::Instant;

@@ -6,7 +6,7 @@
 use anyhow::{Result, ensure};
 use futures_util::future::BoxFuture;
 use rhio_api::model::Verification;
-use rhio_core::messages::verify::matches::MatchedSequences;
+use rhio_messages_proto::verify::matches::MatchedSequences;
 use rhio_nats::source::SourceStream;
 use rhio_replication::runtime::progress::Progress;
 use rhio_replication::verify::{Depth, Empty};

@@ -4,8 +4,8 @@
 //! destination's state cannot distinguish a replaced message from a lost one, but the source still holds a lost one.
 
 use anyhow::Result;
-use rhio_core::messages::verify::content::Fingerprinter;
-use rhio_core::messages::verify::matches::MatchedSequences;
+use rhio_messages_proto::verify::content::Fingerprinter;
+use rhio_messages_proto::verify::matches::MatchedSequences;
 use rhio_nats::read::Content;
 use rhio_nats::source::SourceStream;
 

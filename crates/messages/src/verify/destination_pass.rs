@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rhio_api::model::{Difference, DifferenceKind, Verification};
+use rhio_core::headers::markers::is_tombstone;
 use rhio_core::log::record::Position;
-use rhio_core::messages::verify::content::{expires_by, is_tombstone, is_versioned};
-use rhio_core::messages::verify::matches::{MatchedSequences, OrderCheck};
-use rhio_core::messages::verify::wire::MAX_BATCH;
 use rhio_core::readiness::contents::max_age_of;
 use rhio_core::subject::Filter;
+use rhio_messages_proto::verify::content::{expires_by, is_versioned};
+use rhio_messages_proto::verify::matches::{MatchedSequences, OrderCheck};
+use rhio_messages_proto::verify::wire::MAX_BATCH;
 use rhio_nats::read::{Content, ScannedMessage};
 use rhio_nats::source::SourceStream;
 use rhio_replication::runtime::clock::now_nanos;

@@ -2,8 +2,9 @@
 //! `rhio verify` reports them, and `rhio resync --prune` removes them. A [`Source`] queries the publishing node.
 
 use anyhow::Result;
-use rhio_core::messages::verify::content::{is_tombstone, is_versioned};
+use rhio_core::headers::markers::is_tombstone;
 use rhio_core::subject::Filter;
+use rhio_messages_proto::verify::content::is_versioned;
 use rhio_nats::read::ScannedMessage;
 
 use super::source::Source;

@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use rhio_core::messages::consumers::cursor::Location;
-use rhio_core::messages::headers::HeaderFlags;
-use rhio_core::messages::verify::content::{expires_by, is_server_marker, is_tombstone, is_versioned};
-use rhio_core::messages::verify::wire::MAX_BATCH;
+use rhio_core::headers::HeaderFlags;
+use rhio_core::headers::markers::{is_server_marker, is_tombstone};
 use rhio_core::readiness::contents::{OwnMessage, Pair, max_age_of};
 use rhio_core::shell;
 use rhio_core::subject::Filter;
+use rhio_messages_proto::consumers::cursor::Location;
+use rhio_messages_proto::verify::content::{expires_by, is_versioned};
+use rhio_messages_proto::verify::wire::MAX_BATCH;
 use rhio_nats::read::{Content, ScannedMessage};
 use rhio_nats::source::SourceStream;
 use rhio_replication::runtime::clock::now_nanos;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use rhio_core::backoff::Backoff;
-use rhio_core::messages::verify::content::Fingerprinter;
-use rhio_core::messages::verify::wire::{FingerprintEntry, PublishedMessage, Query, Request, Response};
 use rhio_core::subject::Filter;
+use rhio_messages_proto::verify::content::Fingerprinter;
+use rhio_messages_proto::verify::wire::{FingerprintEntry, PublishedMessage, Query, Request, Response};
 use rhio_nats::read::ScannedMessage;
 use rhio_net::protocol::service::DIGESTS;
 use rhio_replication::logs::replica::LogReplica;

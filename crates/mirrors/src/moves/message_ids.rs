@@ -3,7 +3,7 @@
 //! NATS has no request that gives a stream a `Nats-Msg-Id` without using up a sequence. Waiting for the duplicate window
 //! to pass would not help: the retry is then stored all the same.
 
-use rhio_core::messages::headers;
+use rhio_core::headers;
 use rhio_nats::mirror::contents;
 use rhio_nats::mirror::stream::Description;
 use rhio_replication::runtime::clock::now_nanos;

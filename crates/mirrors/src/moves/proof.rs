@@ -1,7 +1,7 @@
 //! Compares a mirror and its consumers with their source, for a planned move and for its dry run.
 
 use rhio_api::model::{ConsumerRole, MovedConsumer};
-use rhio_core::messages::headers::HeaderFlags;
+use rhio_core::headers::HeaderFlags;
 use rhio_core::mirrors::StreamState;
 use rhio_core::mirrors::history::History;
 use rhio_nats::consumers::{self, ConsumerSnapshot};

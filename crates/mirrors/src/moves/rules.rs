@@ -1,7 +1,8 @@
 //! Decides what cannot move, and with which settings the rest does. No IO.
 
-use rhio_core::messages::capture::{self, SubjectsError};
 use rhio_core::subject::Filter;
+use rhio_core::subject::capture;
+use rhio_core::subject::capture::SubjectsError;
 use rhio_nats::consumers::{ConsumerSnapshot, Mode};
 use rhio_nats::jetstream::settings::{application_metadata, is_unset, republished};
 use rhio_nats::mirror::fence;

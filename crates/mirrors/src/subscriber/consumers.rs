@@ -1,9 +1,9 @@
 //! Keeps a paused copy of each shared consumer at the source's position. The mirror has the same sequences.
 
 use rhio_api::model::{ActiveSite, ConsumerRole, FollowedConsumer};
-use rhio_core::messages::subject_map::SubjectMap;
 use rhio_core::settings::streams::is_jetstream_name;
 use rhio_core::subject::Filter;
+use rhio_core::subject::map::SubjectMap;
 use rhio_nats::consumers::{self, Change, ConsumerError, ConsumerSnapshot, Mode};
 use rhio_nats::mirror::stream::{Description, describe};
 use rhio_replication::consumer_config::{self as config, Config};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rhio_core::messages::subscriber::writer::LeaderWait;
+use rhio_core::jetstream::burst::LeaderWait;
 use tokio::time::{Instant, timeout_at};
 
 use super::quorum::Leadership;

@@ -1,10 +1,11 @@
 //! Derives a missing destination stream's configuration from that of the source stream, which its author (the
 //! publishing node) has sent, and from the subscription's `create` overrides. No IO.
 
-use rhio_core::messages::capture::{self, SubjectsError};
 use rhio_core::readiness::settings::MESSAGE_HEADROOM;
 use rhio_core::settings::router::CreateStream;
 use rhio_core::subject::Filter;
+use rhio_core::subject::capture;
+use rhio_core::subject::capture::SubjectsError;
 use serde_json::{Map, Value};
 use thiserror::Error;
 

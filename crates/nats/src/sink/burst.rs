@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use rhio_core::id::LocalSeq;
-use rhio_core::messages::subscriber::writer::{Rejection, Tally};
+use rhio_core::jetstream::tally::{Rejection, Tally};
 use tokio::time::Instant;
 use tracing::info;
 

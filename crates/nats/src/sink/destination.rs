@@ -4,10 +4,10 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use rhio_core::headers::{Condition, Stamp, TtlPolicy};
 use rhio_core::id::{LocalSeq, PublicKey};
-use rhio_core::messages::headers::{Condition, Stamp, TtlPolicy};
-use rhio_core::messages::subscriber::applier::Outgoing;
-use rhio_core::messages::subscriber::write_strategy::StreamCapabilities;
+use rhio_core::jetstream::capabilities::StreamCapabilities;
+use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_core::subject::Filter;
 
 use super::acks::StreamId;

@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use rhio_core::id::LocalSeq;
-use rhio_core::messages::subscriber::burst::StreamEnd;
-use rhio_core::messages::subscriber::writer::LeaderWait;
+use rhio_core::jetstream::burst::LeaderWait;
+use rhio_core::jetstream::burst::StreamEnd;
 use rhio_core::subject::Filter;
 use tokio::time::{Instant, sleep};
 

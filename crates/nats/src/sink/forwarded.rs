@@ -9,12 +9,12 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_core::headers;
 use rhio_core::id::{LocalSeq, SourceSeq};
 use rhio_core::log::manifest::ManifestEntry;
 use rhio_core::log::record::{CanonicalRecord, Position, SourceRecord};
-use rhio_core::messages::headers;
-use rhio_core::messages::subject_map::SubjectMap;
 use rhio_core::subject::Filter;
+use rhio_core::subject::map::SubjectMap;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 

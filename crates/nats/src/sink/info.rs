@@ -2,7 +2,7 @@
 //! configuration when it was opened, and the current state on request. A [`LocalSeq`] is a sequence in that stream.
 
 use rhio_core::id::LocalSeq;
-use rhio_core::messages::subscriber::write_strategy::StreamCapabilities;
+use rhio_core::jetstream::capabilities::StreamCapabilities;
 use rhio_core::subject::Filter;
 
 use super::destination::{PublishPermissions, captured_subjects};

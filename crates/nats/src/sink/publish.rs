@@ -3,11 +3,11 @@
 
 use std::borrow::Cow;
 
+use rhio_core::headers::{Condition, Stamp};
 use rhio_core::id::{LocalSeq, OpHash};
+use rhio_core::jetstream::burst::BurstLimit;
+use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_core::log::record::MAX_HEADERS_LEN;
-use rhio_core::messages::headers::{Condition, Stamp};
-use rhio_core::messages::subscriber::applier::Outgoing;
-use rhio_core::messages::subscriber::burst::BurstLimit;
 
 use super::checks::capacity;
 use super::checks::control_line::SHORT_SUBJECT_LEN;

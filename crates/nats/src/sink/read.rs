@@ -6,10 +6,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use rhio_core::headers;
 use rhio_core::id::{LocalSeq, PublicKey};
+use rhio_core::jetstream::last_value::LastValue;
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers;
-use rhio_core::messages::subscriber::applier::{FoundRecords, LastValue};
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
 
@@ -121,8 +121,8 @@ impl Sink {
         Ok(if later.is_some_and(|seq| seq <= local.0) { Presence::Lost } else { Presence::Present })
     }
 
-    /// The records of this `incarnation` of the source stream after sequence `after`, in the destination's order, and
-    /// the source position of the first. Reads under `filter`, and keeps the subjects under `covered`.
+    /// Passes each record of this `incarnation` of the source stream after sequence `after` to `found`, in the
+    /// destination's order and with its source position. Reads under `filter`, and keeps the subjects under `covered`.
     /// Leaves out records that are covered by `watermarks`.
     pub async fn find_records(
         &self,
@@ -131,12 +131,11 @@ impl Sink {
         incarnation: &str,
         after: LocalSeq,
         watermarks: &[Floor],
-    ) -> Result<(FoundRecords, Option<Position>), SinkError> {
+        mut found: impl FnMut(&ScannedMessage, Position),
+    ) -> Result<(), SinkError> {
         let destination = &self.destination;
-        let mut found = FoundRecords::default();
-        let mut first = None;
         if self.last_seq().await? <= after {
-            return Ok((found, first));
+            return Ok(());
         }
         let range = Range::new(filter.as_str(), after.next().0..=u64::MAX, BinarySubjects::Empty)
             .with_content(Content::HeadersOnly);
@@ -156,25 +155,26 @@ impl Sink {
                 covered.matches(subject) && !watermarks.iter().any(|watermark| watermark.holds(position, subject))
             };
             if is_wanted {
-                found.push_stored(subject, &message.headers, position, LocalSeq(message.seq));
-                first = first.or(Some(position));
+                found(&message, position);
             }
         }
-        // A per-subject limit explains records that are missing.
-        if let Ok(limit @ 1..) = usize::try_from(destination.config().max_messages_per_subject) {
-            found = found.with_subject_limit(limit);
-        }
-        Ok((found, first))
+        Ok(())
+    }
+
+    /// How many messages the stream keeps of each subject, if it has such a limit.
+    pub fn subject_limit(&self) -> Option<usize> {
+        usize::try_from(self.destination.config().max_messages_per_subject).ok().filter(|limit| *limit > 0)
     }
 
     /// The records after sequence `after` that [`Self::find_records`] misses, because the stream got a
     /// `subject_transform` while they were written. They lie among the `found` records of that call, or directly after
-    /// `after`. Finds none in a queue, a stream with sources, or one at its consumer limit.
+    /// `after`. Finds none in a queue, a stream with sources, or one at its consumer limit. Stops at `max` records.
     pub async fn find_transformed(
         &self,
         incarnation: &str,
         after: LocalSeq,
         found: usize,
+        max: usize,
     ) -> Result<TransformedRecords, SinkError> {
         let destination = &self.destination;
         let mut transformed = TransformedRecords::default();
@@ -196,7 +196,7 @@ impl Sink {
             }
             // If the first message is not rhio's and none was found, the rest is taken for other writers' and not read.
             let is_foreign = found == 0 && transformed.0.is_empty();
-            if is_foreign || message.seq >= end || transformed.0.len() >= FoundRecords::MAX {
+            if is_foreign || message.seq >= end || transformed.0.len() >= max {
                 break;
             }
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use rhio_core::id::LocalSeq;
-use rhio_core::messages::subscriber::writer::Tally;
+use rhio_core::jetstream::tally::Tally;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::acks::Outcome;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
-use rhio_core::messages::queue::orphans::ConsumerCounts;
+use rhio_core::jetstream::source::ConsumerCounts;
 use rhio_core::subject::Filter;
 use tokio::time::{Instant, sleep};
 use tracing::info;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use rhio_core::headers;
 use rhio_core::id::{PublicKey, SourceSeq};
-use rhio_core::messages::headers;
 use rhio_core::receipts::coverage::Extent;
 use rhio_core::subject::Filter;
 

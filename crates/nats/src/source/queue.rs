@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use rhio_core::messages::headers;
-use rhio_core::messages::queue::order::{DeliveryNumbers, Sequenced, Sequencer, Step};
+use rhio_core::headers;
+use rhio_core::jetstream::delivery_order::{DeliveryNumbers, Sequenced, Sequencer, Step};
 
 use super::SourceError;
 use super::consumer::QueueConsumer;

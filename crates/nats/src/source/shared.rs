@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use rhio_core::backoff::{Backoff, Delays};
 use rhio_core::budget::Budget;
 use rhio_core::id::PublicKey;
-use rhio_core::messages::publisher::ingest::sharing::MIN_PUBLICATIONS;
+use rhio_core::jetstream::sharing::MIN_PUBLICATIONS;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep};
 

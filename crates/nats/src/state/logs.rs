@@ -2,12 +2,12 @@
 //!
 //! A log's commits share a subject: one for the author's own log, and one for each subscription's copy of it.
 
+use rhio_core::headers;
 use rhio_core::id::{LogId, OpHash, OpSeq, PublicKey};
 use rhio_core::log::append::{PendingCommit, to_copy, to_own};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Operation, OperationError};
-use rhio_core::messages::headers;
 use rhio_core::receipts::replay::CommitSummary;
 
 use super::stream::{FirstStored, StateMessage, StateStream};

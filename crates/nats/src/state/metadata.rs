@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rhio_core::id::{BlobHash, LogId, PublicKey, SourceSeq};
 use rhio_core::log::fork::Fork;
+use rhio_core::log::losses::LossCheckpoint;
 use rhio_core::log::record::Position;
-use rhio_core::messages::publisher::signer::LossCheckpoint;
-use rhio_core::messages::subscriber::overlap::SubscriptionScope;
 use rhio_core::peers::grant::SignedGrant;
 use rhio_core::peers::record::SignedPeerRecord;
+use rhio_core::settings::overlap::SubscriptionScope;
 
 use super::records::RecordHandle;
 use super::stream::StateMessage;

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use rhio_core::objects::publisher::inventory::AgeCursor;
+use rhio_objects_proto::publisher::inventory::AgeCursor;
 
 use super::evidence::Candidate;
 

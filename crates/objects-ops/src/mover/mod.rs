@@ -1,5 +1,5 @@
 //! The task of a publication with `move`. It deletes each original that is old enough, and that enough of the named nodes
-//! have just confirmed. [`rhio_core::objects::moves`] keeps subscribers from following those deletes.
+//! have just confirmed. [`rhio_objects_proto::moves`] keeps subscribers from following those deletes.
 //!
 //! A pass takes the due objects in batches, oldest first. It keeps no state: after a crash, an original that was marked
 //! and not deleted is published again, and then moves like any other.
@@ -11,8 +11,8 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 use rhio_core::backoff::Backoff;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::moves::is_movable;
-use rhio_core::objects::publisher::inventory::{AgeCursor, Inventory};
+use rhio_objects_proto::moves::is_movable;
+use rhio_objects_proto::publisher::inventory::{AgeCursor, Inventory};
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::runtime::supervisor::BoxedTask;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};

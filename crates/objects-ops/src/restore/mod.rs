@@ -9,7 +9,7 @@ use futures_util::{StreamExt, stream};
 use rhio_api::CommandError;
 use rhio_api::model::{Restored, Unrestored};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::history::{Incomplete, Page, Replay, Version};
+use rhio_objects_proto::history::{Incomplete, Page, Replay, Version};
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::runtime::progress::Progress;
 use tokio::time::timeout;

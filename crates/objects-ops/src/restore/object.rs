@@ -8,7 +8,7 @@ use rhio_api::CommandError;
 use rhio_blobs::bucket::{Bucket, BucketError, Condition, Labels, Object};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::writer::bucket::is_folder_marker;
+use rhio_objects_proto::writer::bucket::is_folder_marker;
 
 use crate::import::source::Source;
 use crate::import::upload;

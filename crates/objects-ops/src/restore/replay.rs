@@ -8,7 +8,7 @@ use rhio_core::log::chain::Chain;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::history::Replay;
+use rhio_objects_proto::history::Replay;
 use rhio_replication::runtime::progress::Progress;
 
 use super::journal::{Journal, Segment};

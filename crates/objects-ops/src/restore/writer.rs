@@ -9,7 +9,7 @@ use anyhow::Result;
 use rhio_core::id::LogId;
 use rhio_core::log::commit::MAX_OPERATIONS;
 use rhio_core::log::operation::Operation;
-use rhio_core::objects::publisher::resume::Commits;
+use rhio_objects_proto::publisher::resume::Commits;
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::runtime::supervisor::BoxedTask;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};

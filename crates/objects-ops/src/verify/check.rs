@@ -8,8 +8,9 @@ use rhio_api::model::DifferenceKind;
 use rhio_blobs::bucket::{BucketError, Object};
 use rhio_core::id::LogId;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::ObjectVersion;
-use rhio_core::objects::subscriber::transfer_plan::{Deletes, Expectation, TransferPlan};
+use rhio_core::object::deletes::Deletes;
+use rhio_objects_proto::ObjectVersion;
+use rhio_objects_proto::subscriber::transfer_plan::{Expectation, TransferPlan};
 use rhio_replication::runtime::progress::Progress;
 
 use super::report::Finding;

@@ -3,8 +3,8 @@
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::publisher::inventory::Inventory;
 use rhio_core::receipts::format::Receipt;
+use rhio_objects_proto::publisher::inventory::Inventory;
 use rhio_replication::receipts::audit::{AUDIT_TIMEOUT, AuditProgress, Auditor, Audits, Request};
 use rhio_replication::receipts::chain::{ChainCheck, LogState};
 use rhio_replication::runtime::progress::Progress;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use rhio_core::backoff::Backoff;
-use rhio_core::objects::subscriber::transfer_plan::MAX_DELETE_DELAY_MS;
+use rhio_objects_proto::subscriber::transfer_plan::MAX_DELETE_DELAY_MS;
 use rhio_replication::runtime::progress::Progress;
 use rhio_replication::services::{CallError, PeerRequestError, Service};
 use tokio::time::{Instant, sleep};

@@ -3,8 +3,8 @@
 use anyhow::{Result, anyhow, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::writer::bucket::is_folder_marker;
 use rhio_core::readiness::buckets::BucketGaps;
+use rhio_objects_proto::writer::bucket::is_folder_marker;
 use rhio_replication::services::Service;
 use tokio::time::{Instant, sleep};
 

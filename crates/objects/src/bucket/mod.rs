@@ -9,9 +9,9 @@ pub(crate) mod verified;
 
 use rhio_blobs::bucket::{Bucket, BucketError, Denied, Object};
 use rhio_core::id::{BlobHash, PublicKey};
-use rhio_core::objects::keys::KeyPatterns;
-use rhio_core::objects::markers::CommitMarkers;
-use rhio_core::objects::writer::bucket::BucketCapabilities;
+use rhio_core::object::keys::KeyPatterns;
+use rhio_objects_proto::markers::CommitMarkers;
+use rhio_objects_proto::writer::bucket::BucketCapabilities;
 
 /// Applies the `commit_markers` setting. A commit marker is an object, such as `_SUCCESS`, that must arrive after the
 /// data written before it. Patterns replace the standard markers, so an empty list turns that ordering off.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rhio_blobs::bucket::{Bucket, BucketError};
 use rhio_core::object::{ObjectKey, SIDE_FILE_FOLDER, is_side_file};
-use rhio_core::objects::writer::bucket::SideFile;
+use rhio_objects_proto::writer::bucket::SideFile;
 use tokio::sync::OnceCell;
 use tracing::debug;
 

@@ -16,8 +16,8 @@ use rhio_blobs::bucket::{
 };
 use rhio_blobs::hashing::crc::CrcVerifier;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::writer::bucket::{KeyId, Mutation};
 use rhio_nats::lease::Lease;
+use rhio_objects_proto::writer::bucket::{KeyId, Mutation};
 
 use super::journal::{Journal, key_id};
 

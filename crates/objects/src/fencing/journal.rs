@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rhio_core::objects::subscriber::concurrency;
-use rhio_core::objects::writer::bucket::{KeyId, Mutation, RECHECK_WINDOW_MS};
 use rhio_nats::lease::Lease;
 use rhio_nats::state::{RecordHandle, StateError, StateStore};
+use rhio_objects_proto::subscriber::concurrency;
+use rhio_objects_proto::writer::bucket::{KeyId, Mutation, RECHECK_WINDOW_MS};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;

@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 
 use crc_fast::crc64_nvme;
 use redb::{BackendError, StorageBackend};
-use rhio_core::objects::index::StoreError;
+use rhio_objects_proto::index::StoreError;
 
 use super::blocking::blocking;
 use super::folder::IndexFile;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use prometheus::IntGauge;
-use rhio_core::objects::index::StoreError;
+use rhio_objects_proto::index::StoreError;
 
 /// The objects of one publication or subscription.
 pub const MAX_OBJECTS: u64 = 50_000_000;

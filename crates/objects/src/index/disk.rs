@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use redb::Database;
-use rhio_core::objects::index::{Record, Store, StoreError, TableId};
+use rhio_objects_proto::index::{Record, Store, StoreError, TableId};
 
 use super::block_file::{Backend, BlockFile};
 use super::blocking::blocking;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use prometheus::IntCounter;
-use rhio_core::objects::index::{Index, Store, StoreError};
+use rhio_objects_proto::index::{Index, Store, StoreError};
 use rhio_replication::status::EntryStatus;
 
 use super::blocking::blocking;

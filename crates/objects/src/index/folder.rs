@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use rhio_core::objects::index::StoreError;
+use rhio_objects_proto::index::StoreError;
 
 use super::budget::{Budget, Share};
 

@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use rhio_core::objects::index::{Record, Store, StoreError, TableId};
+use rhio_objects_proto::index::{Record, Store, StoreError, TableId};
 
 use super::blocking::{Pacer, blocking};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use rhio_core::objects::index::{MemoryStore, Record, Store, StoreError, TableId};
+use rhio_objects_proto::index::{MemoryStore, Record, Store, StoreError, TableId};
 
 use super::budget::{ObjectLimit, Share};
 

@@ -37,6 +37,8 @@ use folder::Folder;
 pub use memory_limit::{memory_budget, memory_limit};
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
+use rhio_objects_proto::index::StoreError;
+use rhio_replication::status::diagnostic::ErrorCode;
 use rhio_replication::status::metrics::Metrics;
 
 /// The name of the folder in `blobs_dir`. It may be a mount point.
@@ -45,6 +47,14 @@ pub const INDEX_DIR: &str = "index";
 const MAX_CACHE_BYTES: u64 = 64 << 20;
 /// How often unused files are looked for. The first time is late enough for all entries to have started.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
+
+pub(crate) fn error_code(error: &StoreError) -> ErrorCode {
+    match error {
+        StoreError::Corrupt(_) => ErrorCode::IndexCorrupt,
+        StoreError::Unavailable(_) => ErrorCode::IndexDisk,
+        StoreError::TooLarge(_) => ErrorCode::IndexTooLarge,
+    }
+}
 
 /// The indexes of one process, whether it leads or stands by. Cheap to clone.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
 use rhio_core::backoff::Backoff;
-use rhio_core::objects::index::StoreError;
+use rhio_objects_proto::index::StoreError;
 use rhio_replication::status::{Diagnostic, EntryStatus, ErrorCode, LastError};
 use tracing::{Span, info, warn};
 

@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use std::ops::RangeInclusive;
 
 use redb::{Database, Error, ReadableTable, ReadableTableMetadata, TableDefinition, TableHandle, WriteTransaction};
-use rhio_core::objects::index::{Record, TableId};
+use rhio_objects_proto::index::{Record, TableId};
 
 type Table<'a> = redb::Table<'a, &'static [u8], &'static [u8]>;
 type OpenTables<'a> = BTreeMap<TableId, Table<'a>>;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use fastrand::Rng;
-use rhio_core::objects::index::{Record, Store, StoreError, TableId};
+use rhio_objects_proto::index::{Record, Store, StoreError, TableId};
 use rhio_replication::status::{EntryStatus, ErrorCode};
 use tempfile::TempDir;
 

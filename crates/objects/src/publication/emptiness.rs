@@ -2,7 +2,7 @@
 //! missing looks the same.
 
 use parking_lot::Mutex;
-use rhio_core::objects::subscriber::transfer_plan::MASS_DELETE_THRESHOLD;
+use rhio_core::object::deletes::MASS_DELETE_THRESHOLD;
 
 /// What is known of the storage behind an empty listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

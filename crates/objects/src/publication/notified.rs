@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::publisher::scan::NotifiedChange;
+use rhio_objects_proto::publisher::scan::NotifiedChange;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

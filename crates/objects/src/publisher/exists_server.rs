@@ -6,12 +6,12 @@
 use futures_util::future::BoxFuture;
 use rhio_blobs::bucket::BucketError;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::publisher::inventory::Observed;
 use rhio_core::wire::CloseCode;
 use rhio_net::links::Incoming;
 use rhio_net::protocol::exists::{Request, Response};
 use rhio_net::rpc;
 use rhio_net::stream::StreamError;
+use rhio_objects_proto::publisher::inventory::Observed;
 use rhio_replication::runtime::timeouts::RESPONSE_TIMEOUT;
 use tokio::time::timeout;
 use tracing::debug;

@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use rhio_blobs::bucket::{Listed, Page, Skipped};
+use rhio_core::object::keys::{KeyFilter, KeyPatterns};
 use rhio_core::object::{SIDE_FILE_FOLDER, is_side_file};
-use rhio_core::objects::keys::{KeyFilter, KeyPatterns};
-use rhio_core::objects::moves;
-use rhio_core::objects::publisher::inventory::Inventory;
-use rhio_core::objects::publisher::scan::ScanScheduler;
+use rhio_objects_proto::moves;
+use rhio_objects_proto::publisher::inventory::Inventory;
+use rhio_objects_proto::publisher::scan::ScanScheduler;
 
 use crate::bucket::probe::is_probe;
 

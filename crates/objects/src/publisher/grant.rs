@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use rhio_core::objects::keys::KeyFilter;
+use rhio_core::object::keys::KeyFilter;
 use rhio_core::peers::grant::{LogTerms, Offer, RetainedRange, SignedGrant};
 use rhio_replication::forwarding::grant_issuer::{GrantIssuer, Terms};
 use rhio_replication::runtime::supervisor::BoxedTask;

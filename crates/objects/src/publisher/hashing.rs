@@ -13,7 +13,7 @@ use rhio_blobs::outboard::{Outboard, OutboardDraft};
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::publisher::scan::ScannedObject;
+use rhio_objects_proto::publisher::scan::ScannedObject;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use thiserror::Error;
 use tokio::sync::{mpsc, watch};

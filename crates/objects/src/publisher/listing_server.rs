@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rhio_core::id::PublicKey;
-use rhio_core::objects::succession::SiteRole;
+use rhio_objects_proto::succession::SiteRole;
 use rhio_replication::services::{Route, Service};
 
 use crate::context::Context;

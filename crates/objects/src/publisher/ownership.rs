@@ -9,8 +9,8 @@ use rhio_blobs::bucket::Object;
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::ObjectVersion;
-use rhio_core::objects::writer::bucket::SideFile;
+use rhio_objects_proto::ObjectVersion;
+use rhio_objects_proto::writer::bucket::SideFile;
 
 use crate::bucket::verified::VerifiedVersion;
 use crate::bucket::{is_replica_of, origin_hash};

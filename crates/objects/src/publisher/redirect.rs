@@ -3,7 +3,7 @@
 //! gathers its input and logs its decisions.
 
 use rhio_core::id::{BlobHash, PublicKey};
-use rhio_core::sources::fan_out::LARGE_CONTENT;
+use rhio_core::object::sizes::LARGE_CONTENT;
 use rhio_core::sources::redirect::{ContentDecision, RedirectRequest, ReplicaCandidate, ReplicaCoverage};
 use rhio_net::links::Incoming;
 use rhio_replication::forwarding::redirect::candidates;

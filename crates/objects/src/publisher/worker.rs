@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
-use rhio_core::objects::index::StoreError;
 use rhio_nats::state::StateError;
+use rhio_objects_proto::index::StoreError;
 use rhio_process::reserve::Reserve;
 use rhio_replication::runtime::supervisor::{self, BoxedTask, RetryAction, Supervised, Worker, WriteConflicts};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};

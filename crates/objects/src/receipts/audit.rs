@@ -9,9 +9,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_blobs::bucket::Bucket;
 use rhio_core::id::LogId;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::ObjectVersion;
-use rhio_core::objects::listing::{Filter, Page};
-use rhio_core::objects::subscriber::transfer_plan::{LiveObject, TransferPlan};
+use rhio_objects_proto::ObjectVersion;
+use rhio_objects_proto::listing::{Filter, Page};
+use rhio_objects_proto::subscriber::transfer_plan::{LiveObject, TransferPlan};
 
 use crate::context::Context;
 use crate::integrity::{EntrySet, Integrity, check_copy, query_with_log};

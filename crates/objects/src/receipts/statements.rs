@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use rhio_core::receipts::format::{NumberSet, ReceiptScope};
 use rhio_nats::state::StateError;
 use rhio_nats::state::subject::StateSubject;
+use rhio_objects_proto::subscriber::transfer_plan::TransferPlan;
 use rhio_replication::audit_queue::respond;
 use rhio_replication::receipt_store::board::{DEBOUNCE, Posting, RECOVERY_GRACE, Statement, max_numbers_len};
 use rhio_replication::runtime::supervisor::BoxedTask;

@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use rhio_core::id::{BlobHash, PublicKey};
-use rhio_core::objects::shard::handover::Verdict;
 use rhio_core::wire::Interest;
 use rhio_net::protocol::shard::{MAX_OBJECTS, MAX_REQUEST_LEN, MAX_RESPONSE_LEN, REQUEST, RESPONSE};
 use rhio_net::rpc;
 use rhio_net::stream::StreamError;
+use rhio_objects_proto::shard::handover::Verdict;
 use serde::{Deserialize, Serialize};
 
 use crate::context::Context;

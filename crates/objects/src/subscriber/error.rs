@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use rhio_blobs::bucket::BucketError;
 use rhio_core::log::operation::OperationError;
-use rhio_core::objects::index::StoreError;
-use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use rhio_nats::state::StateError;
 use rhio_net::stream::StreamError;
+use rhio_objects_proto::index::StoreError;
+use rhio_objects_proto::subscriber::transfer_plan::TransferPlan;
 use rhio_replication::runtime::timeouts::PeerTimeout;
 use rhio_replication::status::Rejection;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use thiserror::Error;
 
+use crate::index;
 use crate::index::EntryIndex;
 use crate::transfer::error::TransferError;
 
@@ -75,7 +76,7 @@ impl From<&SubscribeError> for ErrorCode {
             SubscribeError::Bucket(error) => error.into(),
             SubscribeError::NotCreated(cause) => cause.error_code(),
             SubscribeError::State(error) => error.into(),
-            SubscribeError::Index(error) => error.into(),
+            SubscribeError::Index(error) => index::error_code(error),
             SubscribeError::Stream(error) => error.into(),
             SubscribeError::Violation(..) => Self::Violation,
             SubscribeError::Write(error) => error.into(),

@@ -8,7 +8,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
+use rhio_objects_proto::subscriber::transfer_plan::TransferPlan;
 use rhio_replication::runtime::timeouts::RESPONSE_TIMEOUT;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::time::{sleep, timeout};

@@ -1,5 +1,5 @@
 //! Checks a sample of the stored objects in the destination: at the start, after an outage, and periodically. The core
-//! decides from it whether the bucket was [wiped](rhio_core::objects::subscriber::presence). A folder's generation shows that
+//! decides from it whether the bucket was [wiped](rhio_objects_proto::subscriber::presence). A folder's generation shows that
 //! it was replaced, so its sample only finds that it was emptied in place.
 
 use std::collections::BTreeMap;
@@ -10,11 +10,11 @@ use anyhow::Result;
 use parking_lot::Mutex;
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::presence::{Continuity, Finding, Presence, SAMPLE_LEN, Tally};
-use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use rhio_core::shell;
 use rhio_nats::state::StateError;
 use rhio_nats::state::subject::StateSubject;
+use rhio_objects_proto::subscriber::presence::{Continuity, Finding, Presence, SAMPLE_LEN, Tally};
+use rhio_objects_proto::subscriber::transfer_plan::TransferPlan;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};

@@ -13,17 +13,18 @@ use live::LiveQueue;
 use repair::{RepairResult, Repairs};
 use rhio_blobs::bucket::BucketError;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::churn::{ReplacementTracker, VersionAttempt};
-use rhio_core::objects::subscriber::concurrency::ConcurrencyLimit;
-use rhio_core::objects::subscriber::replica::CatalogCopy;
-use rhio_core::objects::subscriber::transfer_plan::{
-    Backlog, MAX_SMALL_OBJECT_SIZE, MAX_TINY_OBJECT_SIZE, Outcome, Refusal, Task, TransferPlan,
-};
+use rhio_core::object::sizes::LARGE_CONTENT;
+use rhio_core::object::sizes::MAX_SMALL_OBJECT_SIZE;
 use rhio_core::settings::router::Deletes;
 use rhio_core::sources::balancer::WantedContent;
-use rhio_core::sources::fan_out::LARGE_CONTENT;
 use rhio_net::connection::Connection;
 use rhio_net::priority::Priority;
+use rhio_objects_proto::subscriber::churn::{ReplacementTracker, VersionAttempt};
+use rhio_objects_proto::subscriber::concurrency::ConcurrencyLimit;
+use rhio_objects_proto::subscriber::replica::CatalogCopy;
+use rhio_objects_proto::subscriber::transfer_plan::{
+    Backlog, MAX_TINY_OBJECT_SIZE, Outcome, Refusal, Task, TransferPlan,
+};
 use rhio_replication::control::{DRAIN_TIMEOUT, Permit, Requests};
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};

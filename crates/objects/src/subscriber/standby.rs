@@ -1,8 +1,8 @@
 //! Keeps a subscription's index current at a standby, so that it replays little when it becomes the leader.
 
 use futures_util::future::BoxFuture;
-use rhio_core::objects::index::StoreError;
 use rhio_nats::state::StateStore;
+use rhio_objects_proto::index::StoreError;
 use rhio_replication::runtime::clock::now_millis;
 
 use super::checkpoint::{LocalCatalog, StoredCatalogs, poll_blocking, read_slots};

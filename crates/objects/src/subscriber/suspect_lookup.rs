@@ -4,7 +4,7 @@
 use std::future::pending;
 
 use anyhow::{Result, ensure};
-use rhio_core::objects::publisher::resume::Commits;
+use rhio_objects_proto::publisher::resume::Commits;
 use rhio_replication::runtime::supervisor::{MAX_BACKOFF, retry};
 
 use crate::catalog_reader::CatalogReader;

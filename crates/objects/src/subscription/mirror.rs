@@ -1,5 +1,5 @@
 //! The state of a subscription with `mirror`, and the services with which it reaches its counterpart at the other site.
-//! [`rhio_core::objects::succession`] has the rules.
+//! [`rhio_objects_proto::succession`] has the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
@@ -10,8 +10,8 @@ use rhio_blobs::bucket::Object;
 use rhio_core::id::{BlobHash, LogId};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{Attributes, ObjectKey};
-use rhio_core::objects::succession::{OriginalsGuard, VersionId};
 use rhio_net::protocol::service::{BUCKET_STAMP, COPIES_DELETED, DELETE_STATUS, PREDECESSOR, STORED_COPIES};
+use rhio_objects_proto::succession::{OriginalsGuard, VersionId};
 use rhio_replication::services::{Json, Service};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};

@@ -12,11 +12,11 @@ use parking_lot::MutexGuard;
 use rhio_core::id::{BlobHash, LogId};
 use rhio_core::log::operation::Head;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::ObjectVersion;
-use rhio_core::objects::subscriber::replica::{CatalogCopy, CatalogReplica};
-use rhio_core::objects::subscriber::transfer_plan::{LiveObject, PlannedObject, SettledCopy, TransferPlan};
 use rhio_core::ranges::Ranges;
 use rhio_nats::state::RecordHandle;
+use rhio_objects_proto::ObjectVersion;
+use rhio_objects_proto::subscriber::replica::{CatalogCopy, CatalogReplica};
+use rhio_objects_proto::subscriber::transfer_plan::{LiveObject, PlannedObject, SettledCopy, TransferPlan};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::timeout;
 

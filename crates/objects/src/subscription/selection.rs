@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
-use rhio_core::objects::shard::Shard;
-use rhio_core::objects::subscriber::transfer_plan::Selector;
 use rhio_core::settings::router::Fetch;
+use rhio_objects_proto::shard::Shard;
+use rhio_objects_proto::subscriber::transfer_plan::Selector;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, PartialEq, Eq)]

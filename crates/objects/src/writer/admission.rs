@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rhio_blobs::hashing::GROUP;
-use rhio_core::objects::subscriber::transfer_plan::MAX_SMALL_OBJECT_SIZE;
+use rhio_core::object::sizes::MAX_SMALL_OBJECT_SIZE;
 use rhio_net::connection::Connection;
 use rhio_net::links::report::traffic;
 use rhio_net::priority::Priority;

@@ -4,7 +4,7 @@
 use rhio_blobs::bucket::{BucketError, Condition, Labels, Object};
 use rhio_core::id::BlobHash;
 use rhio_core::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey};
-use rhio_core::objects::moves;
+use rhio_objects_proto::moves;
 
 use super::backup::{self, Copier, Outcome};
 use super::destination::Destination;

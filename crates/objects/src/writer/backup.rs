@@ -13,7 +13,7 @@ use std::ops::Range;
 use rhio_blobs::bucket::{Bucket, BucketError, Condition, Content, Etag, Labels, Object, Written};
 use rhio_core::id::BlobHash;
 use rhio_core::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey};
-use rhio_core::objects::writer::bucket::is_folder_marker;
+use rhio_objects_proto::writer::bucket::is_folder_marker;
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::runtime::quotas::PoolPermit;
 use tracing::{debug, info, warn};

@@ -4,8 +4,8 @@
 use rhio_blobs::bucket::BucketError;
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::succession::SiteRole;
-use rhio_core::objects::writer::bucket::ObjectCheck;
+use rhio_objects_proto::succession::SiteRole;
+use rhio_objects_proto::writer::bucket::ObjectCheck;
 use tokio_util::sync::CancellationToken;
 
 use super::aside::{self, Cause};

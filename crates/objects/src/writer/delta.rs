@@ -1,5 +1,5 @@
 //! Delta transfer: assembles a new version of an object from the blocks that it has in common with the version at the
-//! destination (the *basis*), and downloads the rest. [`rhio_core::objects::writer::delta`] decides what is read and
+//! destination (the *basis*), and downloads the rest. [`rhio_objects_proto::writer::delta`] decides what is read and
 //! fetched.
 //!
 //! The new version's block hashes come from a peer, a range of blocks (a *window*) at a time, and are verified against
@@ -21,11 +21,11 @@ use rhio_blobs::blocks::{BLOCK, BlockHashes};
 use rhio_blobs::bucket::{BucketError, Etag, Object};
 use rhio_blobs::fetch::FetchError;
 use rhio_blobs::hashing::GROUP;
-use rhio_core::objects::writer::delta::{DeltaPlanner, DeltaStep, first_segment, requests};
 use rhio_net::connection::Connection;
 use rhio_net::protocol::delta::{self, HashRequest, Proof};
 use rhio_net::rpc;
 use rhio_net::savings::SavingMethod;
+use rhio_objects_proto::writer::delta::{DeltaPlanner, DeltaStep, first_segment, requests};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
@@ -252,7 +252,7 @@ fn buffer(downloader: Downloader, range: Range<u64>) -> Span {
     Span::Buffered { chunks, _task: AbortOnDropHandle::new(task) }
 }
 
-const _: () = assert!(rhio_core::objects::writer::delta::WINDOW <= delta::MAX_BLOCKS);
+const _: () = assert!(rhio_objects_proto::writer::delta::WINDOW <= delta::MAX_BLOCKS);
 
 /// Tries each source. `None` if none delivers.
 async fn fetch_hashes(remote: &RemoteContent, blocks: Range<u64>) -> Option<Window> {

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rhio_blobs::bucket::{BodyError, BucketError, Content, Object};
 use rhio_blobs::outboard::Assembly;
 use rhio_core::log::catalog::Put;
-use rhio_core::objects::subscriber::transfer_plan::MAX_SMALL_OBJECT_SIZE;
+use rhio_core::object::sizes::MAX_SMALL_OBJECT_SIZE;
 use rhio_core::sources::balancer::WantedContent;
 use rhio_net::priority::Priority;
 use tokio_util::sync::CancellationToken;

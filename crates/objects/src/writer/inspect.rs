@@ -1,5 +1,5 @@
 //! Inspects an existing object in the destination bucket before it is kept, overwritten or deleted. A rule from
-//! [`rhio_core::objects::writer::bucket`] either decides or names the next [`ObjectCheck`], and this file runs that check.
+//! [`rhio_objects_proto::writer::bucket`] either decides or names the next [`ObjectCheck`], and this file runs that check.
 //!
 //! The origin is the metadata with the author and hash that rhio writes with each replica. The original rhio, this
 //! project's predecessor, kept the same in a separate object, the side file. After an application's copy, the origin
@@ -11,7 +11,7 @@ use rhio_blobs::hashing::Hasher;
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::writer::bucket::{DestinationObject, ObjectCheck, ObjectCheckResults, ObjectOrigin};
+use rhio_objects_proto::writer::bucket::{DestinationObject, ObjectCheck, ObjectCheckResults, ObjectOrigin};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 

@@ -1,6 +1,6 @@
 //! Writes or deletes one object in the destination bucket.
 //!
-//! [`rhio_core::objects::writer::bucket`] chooses the requests and decides what happens to an existing object. These
+//! [`rhio_objects_proto::writer::bucket`] chooses the requests and decides what happens to an existing object. These
 //! modules do the IO, starting from [`put`] and [`delete`].
 
 pub(crate) mod admission;

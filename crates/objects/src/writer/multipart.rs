@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, Labels, Part, Upload, Written};
-use rhio_core::objects::writer::bucket::{BucketCapabilities, WriteAttempts};
+use rhio_objects_proto::writer::bucket::{BucketCapabilities, WriteAttempts};
 use tokio::sync::Mutex;
 use tracing::{debug, info};
 

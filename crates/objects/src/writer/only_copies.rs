@@ -11,10 +11,10 @@ use rhio_blobs::bucket::{Condition, Object, WriteKind};
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
-use rhio_core::objects::ObjectVersion;
-use rhio_core::objects::writer::bucket::is_folder_marker;
 use rhio_nats::state::StateError;
 use rhio_nats::state::subject::StateSubject;
+use rhio_objects_proto::ObjectVersion;
+use rhio_objects_proto::writer::bucket::is_folder_marker;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tracing::info;
 

@@ -6,7 +6,7 @@ use rhio_blobs::bucket::{BucketError, Object};
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::succession::VersionId;
+use rhio_objects_proto::succession::VersionId;
 use rhio_replication::services::Service;
 use tokio::time::timeout;
 

@@ -14,9 +14,9 @@ use rhio_blobs::bucket::{BucketError, Condition, Content, Etag, Labels, Object, 
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey, TAGS_ATTRIBUTE};
-use rhio_core::objects::subscriber::transfer_plan::PriorState;
-use rhio_core::objects::succession::may_relabel;
-use rhio_core::objects::writer::bucket::{
+use rhio_objects_proto::subscriber::transfer_plan::PriorState;
+use rhio_objects_proto::succession::may_relabel;
+use rhio_objects_proto::writer::bucket::{
     Enforcement, ObjectCheck, Precondition, PutAction, WriteAttempts, is_folder_marker,
 };
 use rhio_replication::status::diagnostic::Diagnostic;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use rhio_blobs::bucket::{BucketError, Condition, Content, Labels, Listed, Object};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
-use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
+use rhio_objects_proto::subscriber::transfer_plan::TransferPlan;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tracing::debug;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rhio_blobs::bucket::{BucketError, Condition, Object, WriteKind};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::WithdrawnMarker;
+use rhio_objects_proto::subscriber::transfer_plan::WithdrawnMarker;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;

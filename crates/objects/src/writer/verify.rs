@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use rhio_blobs::bucket::{BodyError, Bucket, BucketError, Condition, Content, Etag, Object, Written};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::writer::bucket::Verification;
+use rhio_objects_proto::writer::bucket::Verification;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rhio_core::id::PublicKey;
 use rhio_core::log::descriptor::About;
 use rhio_core::log::operation::Head;
-use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::log::tail::Tail;
 use rhio_core::wire::{CloseCode, Interest};
 use rhio_nats::state::LogSubject;
 use tokio::sync::watch;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::log::tail::Tail;
 use rhio_nats::state::{LogSubject, StateError, StateStore};
 use rhio_net::stream::FramePrefix;
 use tokio::sync::{Notify, watch};

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::operation::Head;
-use rhio_core::receipts::capacity::MAX_NUMBERS_LEN;
 use rhio_core::receipts::format::{NumberSet, ReceiptScope};
+use rhio_core::receipts::limits::MAX_NUMBERS_LEN;
 use tokio::sync::watch;
 
 /// How long a starting subscription may take to recover before its earlier receipts are withdrawn.

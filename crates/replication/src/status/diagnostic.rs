@@ -13,7 +13,6 @@ use std::fmt;
 
 pub use codes::ErrorCode;
 use rhio_blobs::bucket::{BucketError, Denied};
-use rhio_core::objects::index::StoreError;
 use rhio_core::text::without_digits;
 use rhio_core::wire::CloseCode;
 use rhio_net::links::report::ConnectionFailure;
@@ -134,16 +133,6 @@ impl From<&BucketError> for ErrorCode {
             BucketError::NotKept(_) => Self::ObjectLostAfterWrite,
             BucketError::Body(_) => Self::ContentFailed,
             BucketError::NotAtOnce(_) | BucketError::Unavailable { .. } => Self::BucketUnavailable,
-        }
-    }
-}
-
-impl From<&StoreError> for ErrorCode {
-    fn from(error: &StoreError) -> Self {
-        match error {
-            StoreError::Corrupt(_) => Self::IndexCorrupt,
-            StoreError::Unavailable(_) => Self::IndexDisk,
-            StoreError::TooLarge(_) => Self::IndexTooLarge,
         }
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
-use rhio_core::messages::subscriber::applier::Lost;
+use rhio_core::log::losses::Lost;
 use rhio_core::throttle::Throttle;
 use rhio_nats::lease::Lease;
 use tokio::sync::watch;

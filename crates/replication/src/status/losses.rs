@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use rhio_core::id::OpSeq;
+use rhio_core::log::losses::Lost;
 use rhio_core::log::operation::Head;
-use rhio_core::messages::subscriber::applier::Lost;
 use tokio::time::Instant;
 
 use super::conditions::{LOG_INTERVAL, RecentLosses};

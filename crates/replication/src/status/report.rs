@@ -8,8 +8,9 @@ use std::time::{Duration, SystemTime};
 
 pub use rhio_api::model::Totals as Count;
 use rhio_core::id::LogId;
+use rhio_core::log::losses::Lost;
 use rhio_core::log::operation::{Head, OperationError};
-use rhio_core::messages::subscriber::applier::{Lost, Violation};
+use rhio_core::wire::violation::Violation;
 
 use super::diagnostic::{Diagnostic, ErrorCode};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use rhio_api::CommandError;
 use rhio_core::object::MAX_KEY_LEN;
-use rhio_core::objects::subscriber::slots::overlap;
 use rhio_core::settings::router::Fetch;
 use rhio_objects::subscription::BucketSubscription;
 use rhio_objects::subscription::pins::{MAX_PINS, MAX_PINS_LEN, NOTICE, has_capacity};
+use rhio_objects_proto::subscriber::slots::overlap;
 
 use super::subscriptions::store_error;
 use crate::Router;

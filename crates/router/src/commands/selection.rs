@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rhio_api::CommandError;
 use rhio_api::model::Pattern;
 use rhio_core::id::PublicKey;
-use rhio_core::messages::subscriber::overlap;
+use rhio_core::settings::overlap;
 use rhio_messages::subscription::Subscription;
 use rhio_mirrors::Mirror;
 use rhio_objects::subscription::BucketSubscription;

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use p2panda_core::SigningKey;
 use rhio_core::id::{LogId, PublicKey};
+use rhio_core::log::tail::Tail;
 use rhio_core::log::total::Total;
-use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::settings::router::Settings;
 use rhio_nats::state::StateStore;
 use rhio_net::discovery::advertiser::{self, Advertiser, StoredLog};

@@ -12,16 +12,16 @@ pub use bucket::{BucketPage, BucketQuery};
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::ObjectVersion;
-use rhio_core::objects::keys::KeyPatterns;
-use rhio_core::objects::listing::{Filter, Page};
-use rhio_core::objects::publisher::inventory::Inventory;
-use rhio_core::objects::subscriber::replica::CatalogReplica;
-use rhio_core::objects::subscriber::slots::overlap;
+use rhio_core::object::keys::KeyPatterns;
 use rhio_nats::state::RecordHandle;
 use rhio_objects::publication::BucketPublication;
 use rhio_objects::subscription::BucketSubscription;
 use rhio_objects::subscription::queries::Entry;
+use rhio_objects_proto::ObjectVersion;
+use rhio_objects_proto::listing::{Filter, Page};
+use rhio_objects_proto::publisher::inventory::Inventory;
+use rhio_objects_proto::subscriber::replica::CatalogReplica;
+use rhio_objects_proto::subscriber::slots::overlap;
 
 use crate::Router;
 

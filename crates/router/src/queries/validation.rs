@@ -9,9 +9,9 @@ use std::time::Duration;
 use rhio_api::CommandError;
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::{CatalogEntry, Put};
-use rhio_core::objects::subscriber::transfer_plan::{LiveObject, TransferPlan};
 use rhio_objects::subscription::BucketSubscription;
 use rhio_objects::validation::{Candidate, Verdicts};
+use rhio_objects_proto::subscriber::transfer_plan::{LiveObject, TransferPlan};
 use tokio::sync::broadcast;
 
 use crate::Router;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use rhio_api::model::{MatchState, Pattern, PatternMatch};
 use rhio_core::id::PublicKey;
-use rhio_core::objects::succession::SiteRole;
 use rhio_core::patterns::{Facts, Gap, GapCause, Input, Match, Outcome, Purpose, Reason, Report, SourceKind};
 use rhio_core::settings::router::{Node, PeerRef};
+use rhio_objects_proto::succession::SiteRole;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use rhio_replication::status::summarize;
 use rhio_replication::status::text::near_match;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rhio_core::objects::succession::{SiteRole, SiteStreams};
 use rhio_core::patterns::{Expansion, Input};
 use rhio_core::settings::patterns::{BUCKET_VARIABLE, NODE_VARIABLE};
 use rhio_mirrors::roles::{Phase, Record};
+use rhio_objects_proto::succession::{SiteRole, SiteStreams};
 
 use crate::contexts::Contexts;
 

@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rhio_core::id::PublicKey;
-use rhio_core::messages::subscriber::overlap::{self, SubscriptionScope};
 use rhio_core::patterns::Expansion;
 use rhio_core::peers::access::Access;
 use rhio_core::peers::grant::Offer;
+use rhio_core::settings::overlap;
+use rhio_core::settings::overlap::SubscriptionScope;
 use rhio_core::settings::router::{
     DesiredEntries, MoveRule, PeerRef, PublishBucket, PublishSubject, Settings, SubscribeBucket, SubscribeSubject,
 };

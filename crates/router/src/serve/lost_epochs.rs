@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use rhio_core::id::LogId;
-use rhio_core::objects::publisher::reconnect::{StoredEnd, compare_epochs};
 use rhio_core::wire::Interest;
 use rhio_nats::state::StateError;
 use rhio_net::Incoming;
+use rhio_objects_proto::publisher::reconnect::{StoredEnd, compare_epochs};
 use rhio_replication::recovery::{first_operation, query_logs};
 use rhio_replication::runtime::clock::now_millis;
 use tokio::time::timeout;

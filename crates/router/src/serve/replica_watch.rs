@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
-use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::log::tail::Tail;
 use rhio_core::peers::grant::SignedGrant;
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState, MAX_LOGS};
 use rhio_messages::offers;

@@ -9,10 +9,11 @@ use rhio_core::log::commit::{Commit, MAX_OPERATIONS};
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
 use rhio_core::log::total::Total;
-use rhio_core::messages::select::{Selected, Selection};
-use rhio_core::messages::subscriber::applier::{Applier, Cursor, FoundRecords, Violation, Write};
 use rhio_core::subject::Filter;
+use rhio_core::wire::select::{Selected, Selection};
+use rhio_core::wire::violation::Violation;
 use rhio_core::wire::{Batch, Floor, Slot};
+use rhio_messages_proto::subscriber::applier::{Applier, Cursor, FoundRecords, Write};
 
 use super::{FIRST, batches};
 use crate::session;
@@ -122,11 +123,7 @@ impl Game {
         self.served(u, sealed)
     }
 
-    fn served(
-        &self,
-        u: &mut Unstructured<'_>,
-        sealed: &rhio_core::messages::publisher::signer::SignedBatch,
-    ) -> Result<Batch> {
+    fn served(&self, u: &mut Unstructured<'_>, sealed: &rhio_core::log::tail::SignedBatch) -> Result<Batch> {
         let selection = Selection::new(self.filter.clone(), self.floors.clone(), &self.world.filter);
         let there = session::source(u, &sealed.records)?;
         let selected = selection.select(&sealed.operation, &there);

@@ -1,8 +1,8 @@
 //! Draws each scenario's run from its seed.
 
-use rhio_core::messages::publisher::signer::MAX_CLOSED;
-use rhio_core::messages::subscriber::write_strategy::{StreamCapabilities, WriteOptions};
+use rhio_core::jetstream::capabilities::{StreamCapabilities, WriteOptions};
 use rhio_core::subject::Filter;
+use rhio_messages_proto::publisher::signer::MAX_CLOSED;
 
 use super::{Buckets, Cluster, Config, Destination, Discontinuity, Faults, Indexes, Node, Queue, Replicas, Workers};
 use crate::base::{MS, SECOND};

@@ -1,6 +1,6 @@
 //! Adapts a run to a broken rule.
 
-use rhio_core::messages::subscriber::write_strategy::WriteOptions;
+use rhio_core::jetstream::capabilities::WriteOptions;
 
 use super::{Buckets, Cluster, Config, Destination, Faults, Indexes};
 use crate::base::SECOND;

@@ -10,7 +10,7 @@ use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::catalog::progress::Progress;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::Task;
+use rhio_objects_proto::subscriber::transfer_plan::Task;
 
 use crate::base::{NodeId, name};
 use crate::invariant::{Invariant, Problem};

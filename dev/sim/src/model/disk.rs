@@ -8,7 +8,7 @@ use std::ops::{AddAssign, RangeInclusive};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rhio_core::objects::index::{Index, MemoryStore, Record, Store, StoreError, TableId};
+use rhio_objects_proto::index::{Index, MemoryStore, Record, Store, StoreError, TableId};
 
 use crate::base::NodeId;
 use crate::config::Indexes;

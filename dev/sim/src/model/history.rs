@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use rhio_core::codec::Decoder;
+use rhio_core::headers;
 use rhio_core::id::{LogId, OpHash, OpSeq};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Head, Operation};
-use rhio_core::messages::headers;
 use rhio_core::subject::Filter;
 
 use crate::base::{NodeId, ProcId, name};

@@ -4,7 +4,7 @@
 //! in its NATS layer and not in rhio-core, so they are restated here.
 
 use bytes::Bytes;
-use rhio_core::messages::subscriber::writer::LeaderWait;
+use rhio_core::jetstream::burst::LeaderWait;
 
 use crate::base::{MS, NodeId, SECOND};
 use crate::broken::Broken;

@@ -8,12 +8,14 @@ use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::SourceRecord;
-use rhio_core::messages::publisher::ingest::admission::MessageClass;
-use rhio_core::messages::publisher::ingest::{Ingest, SourceAtStart};
-use rhio_core::messages::publisher::signer::{SignedBatch, Signer, Tail, Writable};
-use rhio_core::messages::queue::AckLedger;
-use rhio_core::messages::signed::Signatures;
+use rhio_core::log::tail::{SignedBatch, Tail};
+use rhio_core::signed::Signatures;
 use rhio_core::subject::Filter;
+use rhio_messages_proto::publisher::ingest::admission::MessageClass;
+use rhio_messages_proto::publisher::ingest::recovery::check_bounds;
+use rhio_messages_proto::publisher::ingest::{Ingest, SourceAtStart};
+use rhio_messages_proto::publisher::signer::{Signer, Writable};
+use rhio_messages_proto::queue::AckLedger;
 
 use super::queue::QueueReader;
 use super::recover::recover;
@@ -106,7 +108,7 @@ impl OrderedReader {
         self.fetching = None;
         let Response::Messages(mut messages, info) = answer? else { return Err(End::Doubt) };
         let is_trusted = cx.with(|w| w.config.broken == Some(Broken::SkipTailRecord));
-        bounds(info).check(created, if is_trusted { Tail::default() } else { tail })?;
+        check_bounds(&bounds(info), created, if is_trusted { Tail::default() } else { tail })?;
         if let Some(last) = messages.last() {
             (self.next, self.has_more) = (last.seq + 1, true);
         }

@@ -4,10 +4,10 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use rhio_core::id::SourceSeq;
-use rhio_core::messages::publisher::signer::{TailRecord, tail_record};
 use rhio_core::peers::access::Readers;
 use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, RetainedRange, SignedGrant};
 use rhio_core::subject::Filter;
+use rhio_messages_proto::publisher::signer::{TailRecord, tail_record};
 
 use super::recover::Users;
 use super::shared::{OwnLog, Shared};

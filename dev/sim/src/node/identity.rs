@@ -1,11 +1,11 @@
-//! Gathers the evidence from which [`rhio_core::messages::identity`] recognises a stream with another `Created` time.
+//! Gathers the evidence from which [`rhio_messages_proto::identity`] recognises a stream with another `Created` time.
 
 use bytes::Bytes;
+use rhio_core::headers;
 use rhio_core::id::{LocalSeq, PublicKey, SourceSeq};
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers;
-use rhio_core::messages::identity::destination::DestinationEvidence;
-use rhio_core::messages::identity::source::{ListedInLog, SourceEvidence, precedes};
+use rhio_messages_proto::identity::destination::DestinationEvidence;
+use rhio_messages_proto::identity::source::{ListedInLog, SourceEvidence, precedes};
 
 use super::store::{Stored, StoredLog, logs_of, source};
 use crate::broken::Broken;

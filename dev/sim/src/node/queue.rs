@@ -1,18 +1,20 @@
-//! The author's side of a work queue: the IO around [`rhio_core::messages::queue`].
+//! The author's side of a work queue: the IO around [`rhio_messages_proto::queue`].
 
 use std::collections::VecDeque;
 
 use rhio_core::id::{LogId, PublicKey, SourceSeq};
+use rhio_core::jetstream::delivery_order::{DeliveryNumbers, Sequenced, Sequencer, Step};
+use rhio_core::jetstream::gaps::GapCounter;
+use rhio_core::jetstream::source::ConsumerCounts;
+use rhio_core::jetstream::source::SourceBounds;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
-use rhio_core::messages::publisher::ingest::Ingest;
-use rhio_core::messages::publisher::ingest::gaps::GapCounter;
-use rhio_core::messages::publisher::ingest::recovery::{RecoveryCause, SourceBounds};
-use rhio_core::messages::queue::drained::Drained;
-use rhio_core::messages::queue::lookup::LookupReads;
-use rhio_core::messages::queue::order::{DeliveryNumbers, Sequenced, Sequencer, Step};
-use rhio_core::messages::queue::orphans::ConsumerCounts;
-use rhio_core::messages::queue::{LogOffset, Outcome, SubscriberAcks};
+use rhio_messages_proto::publisher::ingest::Ingest;
+use rhio_messages_proto::publisher::ingest::recovery::RecoveryCause;
+use rhio_messages_proto::publisher::ingest::recovery::check_bounds;
+use rhio_messages_proto::queue::drained::Drained;
+use rhio_messages_proto::queue::lookup::LookupReads;
+use rhio_messages_proto::queue::{LogOffset, Outcome, SubscriberAcks};
 
 use super::shared::End;
 use super::store::{Stored, bounds, ops_subject, position};
@@ -203,7 +205,7 @@ impl QueueReader {
                 consumer(&nats, QueueRequest::Forget(passed)).await?;
             }
             let bounds = bounds(nats.info(Which::Data).await?);
-            bounds.check(created, tail)?;
+            check_bounds(&bounds, created, tail)?;
             let request = if redeliver { QueueRequest::Redeliver } else { QueueRequest::ConsumerInfo };
             let Consumer { deliveries, unacknowledged, .. } = consumer(&nats, request).await?;
             Ok((bounds, ConsumerCounts { deliveries, ack_pending: unacknowledged.len() }))

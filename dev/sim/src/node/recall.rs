@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use rhio_core::id::PublicKey;
-use rhio_core::messages::publisher::signer::{RemoteReplica, ReplicaResponse};
+use rhio_core::wire::reclaim::{RemoteReplica, ReplicaResponse};
 use rhio_core::wire::{Batch, Frame, Pull, Want};
 
 use super::shared::Shared;

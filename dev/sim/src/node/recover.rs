@@ -1,4 +1,4 @@
-//! What an author does before it seals: [`rhio_core::messages::publisher::signer::find_log`] decides, this looks and writes for it.
+//! What an author does before it seals: [`rhio_messages_proto::publisher::signer::find_log`] decides, this looks and writes for it.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -7,10 +7,11 @@ use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::log::record::Position;
-use rhio_core::messages::publisher::signer::{
-    self, KnownLog, OwnLog, OwnLogs, SourceEnd, Tail, WantedLog, Writable, find_log,
-};
+use rhio_core::log::tail::Tail;
 use rhio_core::subject::Filter;
+use rhio_core::wire::reclaim::OwnLog;
+use rhio_messages_proto::publisher::signer;
+use rhio_messages_proto::publisher::signer::{KnownLog, OwnLogs, SourceEnd, WantedLog, Writable, find_log};
 
 use super::identity;
 use super::recall::{AskedReader, HELD};

@@ -10,9 +10,9 @@ use rhio_core::log::omission::SignedOmission;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::{CanonicalRecord, SourceRecord};
 use rhio_core::log::session::Step;
-use rhio_core::messages::publisher::signer::Tail;
-use rhio_core::messages::select::{Selected, Selection};
+use rhio_core::log::tail::Tail;
 use rhio_core::peers::grant::SignedGrant;
+use rhio_core::wire::select::{Selected, Selection};
 use rhio_core::wire::{Frame, LogState, Pull, Want};
 
 use super::sending::{Operations, Over, head, leave, open, operations, receive_acks, send};

@@ -9,7 +9,7 @@ use rhio_core::log::omission::SignedOmission;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::{CanonicalRecord, SourceRecord};
 use rhio_core::log::session::Session;
-use rhio_core::messages::select::Selected;
+use rhio_core::wire::select::Selected;
 use rhio_core::wire::{Batch, CloseCode, Frame, Pull, Slot};
 
 use super::store::Stored;

@@ -1,4 +1,4 @@
-//! The record of what one pull of a queue is sent: the IO around [`rhio_core::messages::queue::sent`].
+//! The record of what one pull of a queue is sent: the IO around [`rhio_messages_proto::queue::sent`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,9 +7,9 @@ use rhio_core::id::{OpSeq, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
-use rhio_core::messages::queue::sent::{RequestedPayloads, Sent};
-use rhio_core::messages::queue::{LogOffset, SubscriberAck};
-use rhio_core::messages::select::Selected;
+use rhio_core::wire::select::Selected;
+use rhio_messages_proto::queue::sent::{RequestedPayloads, Sent};
+use rhio_messages_proto::queue::{LogOffset, SubscriberAck};
 
 use crate::base::NodeId;
 use crate::broken::Broken;

@@ -9,10 +9,10 @@ use rhio_core::log::omission::SignedOmission;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::SourceRecord;
 use rhio_core::log::session::{Mismatch, Session, Step, Unsent};
-use rhio_core::messages::publisher::signer::shown;
-use rhio_core::messages::queue::sent::RequestedPayloads;
-use rhio_core::messages::select::Selection;
+use rhio_core::wire::reclaim::shown;
+use rhio_core::wire::select::Selection;
 use rhio_core::wire::{CloseCode, Frame, LogState, Pull, Want};
+use rhio_messages_proto::queue::sent::RequestedPayloads;
 
 use super::recall::AskedReader;
 use super::replica;

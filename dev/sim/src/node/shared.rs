@@ -9,10 +9,10 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Head;
 use rhio_core::log::record::Position;
 use rhio_core::log::session::Mismatch;
-use rhio_core::messages::publisher::ingest::losses::LossHistory;
-use rhio_core::messages::publisher::ingest::recovery::RecoveryCause;
-use rhio_core::messages::publisher::signer::{SignedBatch, Tail};
-use rhio_core::messages::queue::SubscriberAcks;
+use rhio_core::log::tail::{SignedBatch, Tail};
+use rhio_messages_proto::publisher::ingest::losses::LossHistory;
+use rhio_messages_proto::publisher::ingest::recovery::RecoveryCause;
+use rhio_messages_proto::queue::SubscriberAcks;
 
 use crate::nats::{Lost, Nats};
 use crate::network::Connection;

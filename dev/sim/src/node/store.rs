@@ -19,16 +19,18 @@
 use std::collections::BTreeMap;
 
 use rhio_core::codec::Decoder;
+use rhio_core::headers;
+use rhio_core::headers::{Stamp, TtlPolicy};
 use rhio_core::id::{LocalSeq, LogId, OpHash, OpSeq, PublicKey, SourceSeq};
+use rhio_core::jetstream::outgoing::Outgoing;
+use rhio_core::jetstream::source::SourceBounds;
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::{CanonicalRecord, Position, SourceRecord};
-use rhio_core::messages::headers::{self, Stamp, TtlPolicy};
-use rhio_core::messages::publisher::ingest::recovery::SourceBounds;
-use rhio_core::messages::subscriber::applier::{Cursor, Outgoing};
-use rhio_core::messages::subscriber::readers::StoredMessage;
-use rhio_core::messages::subscriber::resume::Committed;
+use rhio_messages_proto::subscriber::applier::Cursor;
+use rhio_messages_proto::subscriber::readers::StoredMessage;
+use rhio_messages_proto::subscriber::resume::Committed;
 
 use crate::model::history::operations_of;
 use crate::model::stream::{Info, Message};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::log::catalog::progress::Progress;
 use rhio_core::sources::balancer::{self, Availability, Balancer, WantedContent};
-use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
+use rhio_core::sources::redirect::DEFAULT_MAX_DIRECT;
 use rhio_core::sources::redirect::{
     ContentDecision, RedirectRequest, Redirects, Referral, ReplicaCandidate, ReplicaCoverage,
 };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use rhio_core::id::PublicKey;
 use rhio_core::peers::advertisement::MAX_FORWARDED;
 use rhio_core::peers::introduction::SignedIntroduction;
-use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
+use rhio_core::sources::redirect::DEFAULT_MAX_DIRECT;
 use rhio_core::sources::redirect::{RedirectRequest, ReplicaCandidate, ReplicaCoverage, redirect_targets};
 
 use super::fleet::{Fleet, Subscription, log_of, total_at};

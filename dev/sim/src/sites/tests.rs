@@ -1,5 +1,5 @@
 use rhio_core::peers::advertisement::MAX_FORWARDED;
-use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
+use rhio_core::sources::redirect::DEFAULT_MAX_DIRECT;
 
 use super::limits::{MAX_LINKS, STEP};
 use super::*;

@@ -182,7 +182,7 @@ fn encoded_len(entry: &CatalogEntry) -> usize {
     }
 }
 
-pub(crate) fn put_entry(out: &mut BytesMut, entry: &CatalogEntry) {
+pub fn put_entry(out: &mut BytesMut, entry: &CatalogEntry) {
     match entry {
         CatalogEntry::Put(put) => {
             out.put_u8(1);
@@ -211,7 +211,7 @@ pub(crate) fn put_entry(out: &mut BytesMut, entry: &CatalogEntry) {
     }
 }
 
-pub(crate) fn read_entry(reader: &mut Decoder) -> Result<CatalogEntry, DecodeError> {
+pub fn read_entry(reader: &mut Decoder) -> Result<CatalogEntry, DecodeError> {
     match reader.u8("entry tag")? {
         1 => read_put(reader).map(CatalogEntry::Put),
         2 => read_key(reader).map(CatalogEntry::Delete),
@@ -264,4 +264,4 @@ fn read_put(reader: &mut Decoder) -> Result<Put, DecodeError> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

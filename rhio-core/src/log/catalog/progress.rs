@@ -44,11 +44,11 @@ pub struct Progress {
 }
 
 impl Progress {
-    pub(crate) fn new(completed: Ranges, received: u64) -> Self {
+    pub fn new(completed: Ranges, received: u64) -> Self {
         Self { count: completed.count(), completed, received }
     }
 
-    pub(crate) fn completed(&self) -> &Ranges {
+    pub fn completed(&self) -> &Ranges {
         &self.completed
     }
 
@@ -74,13 +74,13 @@ impl Progress {
 
     /// In a decoded checkpoint, an entry below this one is incomplete unless it is listed. Above it, ranges may have been
     /// left out.
-    pub(crate) fn exact_end(&self) -> u64 {
+    pub fn exact_end(&self) -> u64 {
         let last = self.completed.bounds().filter(|_| self.fills_checkpoint());
         last.map_or(self.received, |(_, last)| last + 1)
     }
 
     /// Whether a checkpoint has no room for further ranges.
-    pub(crate) fn fills_checkpoint(&self) -> bool {
+    pub fn fills_checkpoint(&self) -> bool {
         self.above().len() >= MAX_RANGES
     }
 

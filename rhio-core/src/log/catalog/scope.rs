@@ -20,7 +20,6 @@ const END: &str = "scope-end:";
 
 /// A mark in a filtered catalog, with the id of its scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ScopeMark<'a> {
     /// The first entry of an epoch.
     Begin(&'a str),

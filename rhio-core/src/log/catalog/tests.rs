@@ -5,7 +5,7 @@ use p2panda_core::SigningKey;
 use proptest::prelude::*;
 
 use super::*;
-use crate::id::{LogId, PublicKey};
+use crate::id::LogId;
 use crate::log::body::Body;
 use crate::log::operation::{MAX_OPERATION_LEN, Operation};
 use crate::log::writer::Writer;
@@ -14,17 +14,8 @@ fn key(name: &str) -> ObjectKey {
     ObjectKey::new(name).unwrap()
 }
 
-pub(crate) fn signer() -> SigningKey {
+fn signer() -> SigningKey {
     SigningKey::from_bytes(&[1; 32])
-}
-
-pub(crate) fn author() -> PublicKey {
-    signer().verifying_key().into()
-}
-
-/// An object of one byte.
-pub(crate) fn put_entry(name: &str) -> CatalogEntry {
-    CatalogEntry::Put(Put { size: 1, ..put(name) })
 }
 
 const LOG: LogId = LogId::from_bytes([5; 32]);

@@ -92,7 +92,7 @@ fn a_batch_hasher_agrees_with_each_records_digest() {
     // More subjects than slots, prefixes of each other, and lengths on both sides of the limit.
     let numbered = (0..3 * CACHE_SLOTS).map(|number| format!("s.{number}"));
     let subjects: Vec<_> = numbered.chain((1..2 * MAX_CACHED_LEN).map(|len| "a".repeat(len))).collect();
-    let mut hasher = BatchHasher::new();
+    let mut hasher = BatchHasher::default();
     for (number, subject) in subjects.iter().flat_map(|subject| [subject, subject, &subjects[0]]).enumerate() {
         let record = CanonicalRecord::encode(subject, b"", &number.to_be_bytes()).unwrap();
         assert_eq!(hasher.digest(&record), record.digest(), "{subject}");

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::id::{BlobHash, PublicKey};
 use crate::log::total::Total;
-use crate::sources::fan_out::LARGE_CONTENT;
+use crate::object::sizes::LARGE_CONTENT;
 use crate::sources::providers::distance;
 
 /// How long the author serves a subscriber that has found no replica.

@@ -6,8 +6,8 @@ use super::*;
 use crate::id::{BlobHash, LogId, PublicKey};
 use crate::log::catalog::progress::Progress;
 use crate::log::total::Total;
+use crate::object::sizes::LARGE_CONTENT;
 use crate::sources::balancer::{Availability, WantedContent};
-use crate::sources::fan_out::LARGE_CONTENT;
 
 const LOG: LogId = LogId::from_bytes([5; 32]);
 const LARGE: (BlobHash, u64) = (BlobHash::from_bytes([1; 32]), LARGE_CONTENT);

@@ -145,7 +145,6 @@ proptest! {
     }
 }
 
-#[cfg(feature = "unstable")]
 #[test]
 fn chunks_concatenate_to_the_frame_and_share_large_records() {
     use crate::wire::batch::Absent;

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 /// The crates to check: the product's and the test support crates.
 const CRATES: &[&str] = &[
     "rhio-core",
+    "crates/messages-proto",
+    "crates/objects-proto",
     "crates/failpoint",
     "crates/collections",
     "crates/config",

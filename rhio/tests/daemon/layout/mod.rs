@@ -23,18 +23,31 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("rhio-process", &[]),
     ("rhio-tls", &[]),
     ("rhio-crdt", &["rhio-core"]),
+    ("rhio-messages-proto", &["rhio-core"]),
+    ("rhio-objects-proto", &["rhio-core"]),
     ("rhio-key", &["rhio-core", "rhio-tls"]),
     ("rhio-config", &["rhio-core", "rhio-crdt", "rhio-dates", "rhio-key"]),
     ("rhio-nats", &["rhio-core", "rhio-dates", "rhio-dial", "rhio-failpoint", "rhio-tls"]),
     ("rhio-net", &["rhio-core", "rhio-dates", "rhio-dial", "rhio-tls"]),
     ("rhio-blobs", &["rhio-core", "rhio-dates", "rhio-dial", "rhio-tls"]),
     ("rhio-collections", &["rhio-core", "rhio-crdt", "rhio-dates", "rhio-failpoint", "rhio-nats"]),
-    ("rhio-migrate", &["rhio-core", "rhio-failpoint", "rhio-nats"]),
+    ("rhio-migrate", &["rhio-core", "rhio-failpoint", "rhio-messages-proto", "rhio-nats"]),
     (
         "rhio-replication",
         &["rhio-api", "rhio-blobs", "rhio-core", "rhio-dates", "rhio-failpoint", "rhio-nats", "rhio-net"],
     ),
-    ("rhio-messages", &["rhio-api", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net", "rhio-replication"]),
+    (
+        "rhio-messages",
+        &[
+            "rhio-api",
+            "rhio-core",
+            "rhio-failpoint",
+            "rhio-messages-proto",
+            "rhio-nats",
+            "rhio-net",
+            "rhio-replication",
+        ],
+    ),
     ("rhio-mirrors", &["rhio-api", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net", "rhio-replication"]),
     (
         "rhio-objects",
@@ -46,6 +59,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rhio-failpoint",
             "rhio-nats",
             "rhio-net",
+            "rhio-objects-proto",
             "rhio-process",
             "rhio-replication",
         ],
@@ -60,6 +74,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rhio-failpoint",
             "rhio-net",
             "rhio-objects",
+            "rhio-objects-proto",
             "rhio-process",
             "rhio-replication",
         ],
@@ -77,6 +92,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rhio-net",
             "rhio-objects",
             "rhio-objects-ops",
+            "rhio-objects-proto",
             "rhio-replication",
         ],
     ),
@@ -88,14 +104,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rhio-client",
             "rhio-collections",
             "rhio-config",
-            "rhio-crdt",
             "rhio-core",
+            "rhio-crdt",
             "rhio-dates",
             "rhio-dial",
             "rhio-key",
             "rhio-migrate",
             "rhio-nats",
             "rhio-net",
+            "rhio-objects-proto",
             "rhio-process",
             "rhio-router",
             "rhio-tls",
@@ -123,7 +140,7 @@ const BEHIND: &[(&str, &[&str])] = &[
     ("k8s-openapi", &["rhio-operator"]),
 ];
 
-/// Libraries that the core must not depend on.
+/// Libraries that the crates without IO must not depend on.
 const NOT_IN_CORE: &[&str] = &["tokio", "rand", "fastrand", "reqwest", "jiff", "time"];
 
 /// The non-test dependencies of each product crate.
@@ -180,6 +197,8 @@ fn each_library_is_confined_to_its_crates() {
             "{library} is used by {users:?}, not only {allowed:?}"
         );
     }
-    let core: Vec<_> = NOT_IN_CORE.iter().filter(|library| all["rhio-core"].contains(**library)).collect();
-    assert!(core.is_empty(), "rhio-core must not depend on {core:?}");
+    for name in ["rhio-core", "rhio-messages-proto", "rhio-objects-proto"] {
+        let used: Vec<_> = NOT_IN_CORE.iter().filter(|library| all[name].contains(**library)).collect();
+        assert!(used.is_empty(), "{name} must not depend on {used:?}");
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rhio_core::receipts::objects::MAX_NODES;
+use rhio_core::receipts::limits::MAX_NODES;
 use rhio_core::settings::router::{KeyFilter, KeyPatterns, MoveRule, PeerRef, PublishBucket};
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! The entries of `publish.nats_subjects`.
 
-use rhio_core::messages::signed::Signatures;
 use rhio_core::settings::router::{ConsumerPatterns, PublishSubject, SharedConsumers};
+use rhio_core::signed::Signatures;
 use rhio_core::subject::Filter;
 
 use super::{SUBSCRIBERS, allow};

@@ -2,9 +2,9 @@
 
 use std::time::UNIX_EPOCH;
 
-use rhio_core::messages::subject_map::SubjectMap;
 use rhio_core::settings::router::{ConsumerPatterns, OnMissingMessage, Start, SubscribeSubject};
 use rhio_core::subject::Filter;
+use rhio_core::subject::map::SubjectMap;
 use serde_json::json;
 
 use super::variables::Variables;

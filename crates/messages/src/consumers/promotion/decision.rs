@@ -3,8 +3,8 @@
 
 use anyhow::{Result, ensure};
 use rhio_api::model::ConsumerRole;
-use rhio_core::messages::consumers::promotion::PromotionMode;
-use rhio_core::messages::consumers::roles::{ConsumerAtSite, Role};
+use rhio_messages_proto::consumers::promotion::PromotionMode;
+use rhio_messages_proto::consumers::roles::{ConsumerAtSite, Role};
 use rhio_nats::consumers::{Change, ConsumerSnapshot, Mode};
 
 use super::verdict::{Action, ConsumerCheck};

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use rhio_core::messages::consumers::roles::{ConsumerAtSite, Role};
+use rhio_messages_proto::consumers::roles::{ConsumerAtSite, Role};
 use rhio_replication::consumer_config::{self as config, Config};
 use tokio::time::Instant;
 

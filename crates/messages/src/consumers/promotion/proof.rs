@@ -7,9 +7,9 @@
 use std::collections::HashMap;
 
 use anyhow::{Result, anyhow};
-use rhio_core::messages::consumers::cursor::ConsumerCursor;
-use rhio_core::messages::consumers::promotion::BacklogDifference;
-use rhio_core::messages::consumers::tally::{Backlog, BacklogScan};
+use rhio_messages_proto::consumers::cursor::ConsumerCursor;
+use rhio_messages_proto::consumers::promotion::BacklogDifference;
+use rhio_messages_proto::consumers::tally::{Backlog, BacklogScan};
 use rhio_replication::consumer_config as config;
 use tokio::time::Instant;
 

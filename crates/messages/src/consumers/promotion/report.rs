@@ -5,8 +5,8 @@
 //! the result of comparing a consumer's backlog at both sites.
 
 use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
-use rhio_core::messages::consumers::promotion::PromotionMode;
-use rhio_core::messages::consumers::roles::SiteRelation;
+use rhio_messages_proto::consumers::promotion::PromotionMode;
+use rhio_messages_proto::consumers::roles::SiteRelation;
 use rhio_nats::consumers::ConsumerSnapshot;
 use rhio_replication::status::text::counted;
 use tokio::time::Instant;

@@ -6,8 +6,8 @@
 //! source has just replied. A consumer with deliver policy `new` (`starts_at_end`) cannot follow, but can be created.
 
 use rhio_api::model::ConsumerRole;
-use rhio_core::messages::consumers::promotion::{BacklogDifference, PromotionCandidate, PromotionMode, PromotionPlan};
-use rhio_core::messages::consumers::roles::{PromotionKind, Role, SiteRelation};
+use rhio_messages_proto::consumers::promotion::{BacklogDifference, PromotionCandidate, PromotionMode, PromotionPlan};
+use rhio_messages_proto::consumers::roles::{PromotionKind, Role, SiteRelation};
 use rhio_nats::consumers::ConsumerSnapshot;
 use rhio_replication::consumer_config as config;
 use rhio_replication::status::text::counted;

@@ -2,9 +2,9 @@
 //!
 //! It batches the messages that a NATS consumer (the [`Follower`]) delivers, signs each batch as one operation, and
 //! appends that to the state stream. Only then may subscribers get it, from the live log. If the source is a queue, the
-//! [`AckLedger`](rhio_core::messages::queue::AckLedger) holds each message's ack until a subscriber has stored it.
+//! [`AckLedger`](rhio_messages_proto::queue::AckLedger) holds each message's ack until a subscriber has stored it.
 //!
-//! [`Ingest`](rhio_core::messages::publisher::ingest::Ingest) decides whether to sign, skip or reject each delivery. A
+//! [`Ingest`](rhio_messages_proto::publisher::ingest::Ingest) decides whether to sign, skip or reject each delivery. A
 //! message with rhio's headers (`stamped`) is not signed: it was replicated here, or an application copied those
 //! headers. A few decisions need a read from NATS. Those large futures are boxed to keep the per-message future small.
 
@@ -19,17 +19,18 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use rhio_core::budget::Allotment;
+use rhio_core::headers;
+use rhio_core::headers::PUBLIC_KEY;
 use rhio_core::id::SourceSeq;
+use rhio_core::jetstream::source::ConsumerCounts;
 use rhio_core::log::commit::Commit;
+use rhio_core::log::losses::Lost;
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers::{self, PUBLIC_KEY};
-use rhio_core::messages::publisher::ingest::admission::{MessageClass, Rejection};
-use rhio_core::messages::publisher::ingest::losses::LossHistory;
-use rhio_core::messages::publisher::ingest::recovery::RecoveryCause;
-use rhio_core::messages::publisher::ingest::{Ingest, UnsignedLoss};
-use rhio_core::messages::queue::orphans::ConsumerCounts;
-use rhio_core::messages::signed::Signatures;
-use rhio_core::messages::subscriber::applier::Lost;
+use rhio_core::signed::Signatures;
+use rhio_messages_proto::publisher::ingest::admission::{MessageClass, Rejection};
+use rhio_messages_proto::publisher::ingest::losses::LossHistory;
+use rhio_messages_proto::publisher::ingest::recovery::RecoveryCause;
+use rhio_messages_proto::publisher::ingest::{Ingest, UnsignedLoss};
 use rhio_nats::client::Ack;
 use rhio_nats::source::{Delivered, Follower};
 use rhio_nats::state::StateError;

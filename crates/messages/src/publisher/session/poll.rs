@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rhio_core::id::SourceSeq;
+use rhio_core::jetstream::source::ConsumerCounts;
+use rhio_core::jetstream::source::SourceBounds;
+use rhio_core::log::losses::Lost;
 use rhio_core::log::record::Position;
-use rhio_core::messages::publisher::ingest::recovery::{RecoveryCause, SourceBounds};
-use rhio_core::messages::publisher::signer::Tail;
-use rhio_core::messages::queue::drained::Drained;
-use rhio_core::messages::queue::orphans::ConsumerCounts;
-use rhio_core::messages::subscriber::applier::Lost;
+use rhio_core::log::tail::Tail;
+use rhio_messages_proto::publisher::ingest::recovery::RecoveryCause;
+use rhio_messages_proto::publisher::ingest::recovery::check_bounds;
+use rhio_messages_proto::queue::drained::Drained;
 use rhio_nats::source::{Follower, QueueConsumer};
 use rhio_nats::state::StateStore;
 use rhio_replication::runtime::clock::{now_millis, now_nanos};
@@ -92,7 +94,7 @@ impl Session {
                 Some(consumer) => consumer.counts().await?.ok_or(RecoveryCause::ConsumerModified)?,
                 None => ConsumerCounts::default(),
             };
-            bounds.check(live.source.created(), tail)?;
+            check_bounds(&bounds, live.source.created(), tail)?;
             if prunes {
                 prune(&state, &live, &bounds, tail, &drained).await?;
             }

@@ -8,14 +8,16 @@ use std::time::Duration;
 
 use rhio_core::id::LocalSeq;
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::losses::Lost;
 use rhio_core::log::record::Position;
-use rhio_core::messages::subscriber::applier::{Cursor, EarlyRecords, FoundRecords, Lost};
-use rhio_core::messages::subscriber::dedup::other_logs::OtherLog;
-use rhio_core::messages::subscriber::dedup::{Scopes, StoredScope, TwinsEnd};
-use rhio_core::messages::subscriber::overlap::SubscriptionScope;
-use rhio_core::messages::subscriber::resume::{self, Committed, Copies, EarlierSubscription, LocalStream, ResumePoint};
+use rhio_core::settings::overlap::SubscriptionScope;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
+use rhio_messages_proto::subscriber::applier::{Cursor, EarlyRecords, FoundRecords};
+use rhio_messages_proto::subscriber::dedup::other_logs::OtherLog;
+use rhio_messages_proto::subscriber::dedup::{Scopes, StoredScope, TwinsEnd};
+use rhio_messages_proto::subscriber::resume;
+use rhio_messages_proto::subscriber::resume::{Committed, Copies, EarlierSubscription, LocalStream, ResumePoint};
 use rhio_nats::sink::{PolledState, Presence, Sink, SinkError};
 use rhio_nats::state::{LogSubject, StateStore, StoredCommit};
 use rhio_replication::runtime::clock::now_millis;
@@ -26,6 +28,7 @@ use super::identity::DestinationIdentity;
 use super::retry::RetryState;
 use crate::records::{self, StoredPosition};
 use crate::subscriber::error::{ApplyError, SETTLE_DELAY};
+use crate::subscriber::found::find_records;
 use crate::{Context, Subscription};
 
 /// The longest range of other writers' messages that recovery scans for a removed one.
@@ -202,7 +205,8 @@ impl LocalStream for Recovery<'_> {
             return Ok((FoundRecords::default(), None));
         };
         let watermarks = subscription.local_watermarks(watermarks);
-        Ok(self.sink.find_records(&subscription.local_filter, &covered, &log.incarnation(), after, &watermarks).await?)
+        Ok(find_records(self.sink, &subscription.local_filter, &covered, &log.incarnation(), after, &watermarks)
+            .await?)
     }
 
     /// Waits until the servers have stored the writes that they have received.

@@ -1,10 +1,10 @@
-//! The IO of [`rhio_core::messages::subscriber::dedup`], which finds the messages that the destination has from another origin.
+//! The IO of [`rhio_messages_proto::subscriber::dedup`], which finds the messages that the destination has from another origin.
 
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::subscriber::dedup::io::{Driver, Rival};
-use rhio_core::messages::subscriber::dedup::{DedupError, Scopes, Target};
 use rhio_core::wire::LogState;
+use rhio_messages_proto::subscriber::dedup::io::{Driver, Rival};
+use rhio_messages_proto::subscriber::dedup::{DedupError, Scopes, Target};
 use rhio_nats::sink::Sink;
 use rhio_nats::state::StateError;
 use rhio_replication::client::source_selection::Provider;

@@ -5,7 +5,7 @@
 
 use rhio_core::id::LocalSeq;
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::messages::subscriber::applier::EarlyRecords;
+use rhio_messages_proto::subscriber::applier::EarlyRecords;
 use rhio_nats::state::{StateError, StateStore};
 use serde::{Deserialize, Serialize};
 

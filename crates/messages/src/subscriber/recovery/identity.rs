@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use rhio_core::id::PublicKey;
 use rhio_core::log::record::Position;
-use rhio_core::messages::identity::destination::DestinationEvidence;
+use rhio_messages_proto::identity::destination::DestinationEvidence;
 use rhio_nats::read::ScannedMessage;
 use rhio_nats::sink::Sink;
 use rhio_nats::state::Checkpoint;

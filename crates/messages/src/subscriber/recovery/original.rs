@@ -1,12 +1,14 @@
 //! The IO of [`deliveries`], which skips the messages that the original rhio delivered before a migration.
 
 use rhio_core::id::LocalSeq;
+use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Head;
-use rhio_core::messages::subscriber::applier::{Outgoing, Write};
-use rhio_core::messages::subscriber::original::Counts;
-use rhio_core::messages::subscriber::original::deliveries::{self, Deliveries, Retention};
 use rhio_core::wire::Floor;
+use rhio_messages_proto::subscriber::applier::Write;
+use rhio_messages_proto::subscriber::original::Counts;
+use rhio_messages_proto::subscriber::original::deliveries;
+use rhio_messages_proto::subscriber::original::deliveries::{Deliveries, Retention};
 use rhio_nats::sink::Sink;
 use rhio_net::connection::Connection;
 use tracing::{info, warn};

@@ -1,11 +1,12 @@
-//! Stores and loads a log's [peaks](rhio_core::messages::identity::peaks).
+//! Stores and loads a log's [peaks](rhio_messages_proto::identity::peaks).
 
 use rhio_core::id::LogId;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::identity::peaks::merge;
-use rhio_core::messages::subscriber::peaks::{self, StoredPeaks};
 use rhio_core::wire::Floor;
+use rhio_messages_proto::identity::peaks::merge;
+use rhio_messages_proto::subscriber::peaks;
+use rhio_messages_proto::subscriber::peaks::StoredPeaks;
 use rhio_nats::state::{StateError, StateStore};
 
 use super::checkpoint::Recovery;

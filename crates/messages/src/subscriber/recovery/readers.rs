@@ -1,9 +1,9 @@
-//! The destination's and the provider's readers, in the form of [`rhio_core::messages::subscriber::readers`].
+//! The destination's and the provider's readers, in the form of [`rhio_messages_proto::subscriber::readers`].
 
 use std::time::Duration;
 
 use rhio_core::id::LocalSeq;
-use rhio_core::messages::subscriber::readers::{MessageReader, OperationReader, ReadOperation, StoredMessage};
+use rhio_messages_proto::subscriber::readers::{MessageReader, OperationReader, ReadOperation, StoredMessage};
 use rhio_nats::read::ScannedMessage;
 use rhio_nats::read::range::RangeReader;
 use rhio_nats::sink::SinkError;

@@ -4,8 +4,8 @@
 use rhio_core::id::LocalSeq;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::publisher::signer::Tail;
-use rhio_core::messages::subscriber::start::StartPosition;
+use rhio_core::log::tail::Tail;
+use rhio_core::settings::start::StartPosition;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};

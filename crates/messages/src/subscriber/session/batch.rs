@@ -5,11 +5,11 @@
 
 use rhio_core::id::SourceSeq;
 use rhio_core::log::operation::Operation;
-use rhio_core::messages::identity::peaks::find as find_peaks;
-use rhio_core::messages::subscriber::applier::Write;
-use rhio_core::messages::subscriber::dedup::GuardState;
-use rhio_core::messages::subscriber::writer::CheckpointLen;
 use rhio_core::wire::{Batch, Slot};
+use rhio_messages_proto::identity::peaks::find as find_peaks;
+use rhio_messages_proto::subscriber::applier::Write;
+use rhio_messages_proto::subscriber::dedup::GuardState;
+use rhio_messages_proto::subscriber::writer::CheckpointLen;
 use rhio_replication::status::Count;
 use tokio::time::Instant;
 

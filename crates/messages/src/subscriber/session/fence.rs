@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::messages::subscriber::dedup::{Scopes, StoredScope};
 use rhio_core::wire::CloseCode;
+use rhio_messages_proto::subscriber::dedup::{Scopes, StoredScope};
 use rhio_nats::fault::ServerFault;
 use rhio_nats::sink::{Server, Sink, SinkError};
 use rhio_nats::state::LogSubject;

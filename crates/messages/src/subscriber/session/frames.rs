@@ -4,8 +4,8 @@
 //! small ones in a group, which is written as soon as no further frame has arrived.
 
 use futures_util::FutureExt;
-use rhio_core::messages::subscriber::applier::Violation;
 use rhio_core::sources::providers::Gap;
+use rhio_core::wire::violation::Violation;
 use rhio_core::wire::{CloseCode, Frame};
 use rhio_net::stream::{FrameReader, StreamError};
 use tokio_util::sync::CancellationToken;

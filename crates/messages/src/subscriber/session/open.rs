@@ -5,10 +5,11 @@
 
 use std::collections::VecDeque;
 
-use rhio_core::messages::subscriber::applier::{Cursor, Violation};
-use rhio_core::messages::subscriber::dedup::Recheck;
 use rhio_core::peers::grant::RetainedRange;
 use rhio_core::wire::LogState;
+use rhio_core::wire::violation::Violation;
+use rhio_messages_proto::subscriber::applier::Cursor;
+use rhio_messages_proto::subscriber::dedup::Recheck;
 use rhio_nats::sink::Server;
 use rhio_replication::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT};
 use tokio::time::Instant;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rhio_core::id::{LogId, OpSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::log::tail::Tail;
 use rhio_core::subject::Filter;
 use rhio_core::wire::Batch;
 use tokio::sync::watch;

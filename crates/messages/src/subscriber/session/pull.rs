@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use rhio_core::messages::subscriber::applier::Cursor;
 use rhio_core::wire::{CloseCode, LogState};
+use rhio_messages_proto::subscriber::applier::Cursor;
 use rhio_nats::sink::Sink;
 use rhio_nats::state::LogSubject;
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};

@@ -4,13 +4,16 @@
 //! that they are not written. From these it builds the applier, which verifies the provider's batches.
 
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::messages::identity::source::precedes;
-use rhio_core::messages::subscriber::applier::{Applier, Cursor, LossBounds};
-use rhio_core::messages::subscriber::dedup::{self, DedupGuard, Recheck, StoredScope, Target, other_logs};
-use rhio_core::messages::subscriber::resume::ResumePoint;
 use rhio_core::peers::grant::{Admission, Offer, RetainedRange};
+use rhio_core::sources::loss_bounds::LossBounds;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
+use rhio_messages_proto::identity::source::precedes;
+use rhio_messages_proto::subscriber::applier::FoundRecords;
+use rhio_messages_proto::subscriber::applier::{Applier, Cursor};
+use rhio_messages_proto::subscriber::dedup;
+use rhio_messages_proto::subscriber::dedup::{DedupGuard, Recheck, StoredScope, Target, other_logs};
+use rhio_messages_proto::subscriber::resume::ResumePoint;
 use rhio_nats::sink::{Sink, TransformedRecords};
 use rhio_replication::status::AbsenceRule;
 
@@ -155,7 +158,15 @@ async fn find_stored(
     // Related logs and previous filters.
     let mut point = checkpoint::load(recovery, is_interrupted).await?;
     let transformed = match count_writers(cx, subscription) {
-        1 => Box::pin(sink.find_transformed(&descriptor.incarnation(), point.cursor.local, point.found.len())).await?,
+        1 => {
+            Box::pin(sink.find_transformed(
+                &descriptor.incarnation(),
+                point.cursor.local,
+                point.found.len(),
+                FoundRecords::MAX,
+            ))
+            .await?
+        }
         // With several subscriptions on this stream, each would read what all the others have written.
         _ => TransformedRecords::default(),
     };

@@ -8,12 +8,12 @@ use std::collections::VecDeque;
 use rhio_core::id::SourceSeq;
 use rhio_core::log::operation::Head;
 use rhio_core::log::record::Position;
-use rhio_core::messages::identity::source::precedes;
-use rhio_core::messages::subscriber::applier::{Cursor, Write};
 use rhio_core::ranges::Ranges;
 use rhio_core::receipts::coverage::{CoverageDelta, StoredRangeBuilder, has_losses};
 use rhio_core::receipts::replay::CommitSummary;
 use rhio_core::wire::Floor;
+use rhio_messages_proto::identity::source::precedes;
+use rhio_messages_proto::subscriber::applier::{Cursor, Write};
 
 #[derive(Default)]
 pub(super) struct ReceiptTracker {

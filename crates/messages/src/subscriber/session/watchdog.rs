@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::total::Total;
-use rhio_core::messages::subscriber::dedup::DedupGuard;
-use rhio_core::messages::subscriber::writer::ELECTION_TIMEOUT;
 use rhio_core::wire::LogState;
+use rhio_messages_proto::subscriber::dedup::DedupGuard;
+use rhio_messages_proto::subscriber::writer::ELECTION_TIMEOUT;
 use rhio_nats::client::Client;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_net::stream::FrameReader;

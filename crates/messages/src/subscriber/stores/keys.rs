@@ -2,9 +2,10 @@
 //!
 //! That gives last-writer-wins for contested keys. No IO.
 
+use rhio_core::headers::is_max_age_marker;
 use rhio_core::id::PublicKey;
-use rhio_core::messages::headers::is_max_age_marker;
-use rhio_core::messages::subscriber::applier::{LastValue, LastWriteDecision, Outgoing};
+use rhio_core::jetstream::last_value::{LastValue, LastWriteDecision};
+use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_nats::sink::is_queryable;
 
 use super::metadata::is_metadata;

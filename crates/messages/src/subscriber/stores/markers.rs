@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use rhio_core::id::Digest;
 use rhio_core::log::record::{CanonicalRecord, RecordParts, SubjectProof};
-use rhio_core::messages::subject_map::SubjectMap;
+use rhio_core::subject::map::SubjectMap;
 
 /// Maximum indexed keys, at about 250 bytes each.
 pub const MAX_KEYS: usize = 100_000;

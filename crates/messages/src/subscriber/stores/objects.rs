@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rhio_core::backoff::Backoff;
 use rhio_core::id::{LocalSeq, OpSeq, SourceSeq};
-use rhio_core::messages::subscriber::applier::Outgoing;
+use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_nats::read::ScannedMessage;
 use rhio_nats::sink::SinkError;
 use rhio_replication::runtime::timeouts::RESPONSE_TIMEOUT;

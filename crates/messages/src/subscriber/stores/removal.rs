@@ -8,12 +8,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_core::headers;
 use rhio_core::id::SourceSeq;
+use rhio_core::jetstream::outgoing::Outgoing;
+use rhio_core::log::losses::Lost;
 use rhio_core::log::operation::Operation;
-use rhio_core::messages::headers;
-use rhio_core::messages::subscriber::applier::{Lost, Outgoing, Write};
 use rhio_core::subject::Filter;
 use rhio_core::wire::LogState;
+use rhio_messages_proto::subscriber::applier::Write;
 use rhio_nats::sink::{Sink, SinkError, is_queryable};
 use rhio_replication::runtime::clock::now_nanos;
 use rhio_replication::status::EntryStatus;

@@ -9,13 +9,15 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use rhio_core::headers::markers::is_server_marker;
 use rhio_core::id::LocalSeq;
-use rhio_core::messages::subscriber::applier::{LastValue, LastWriteDecision, Outgoing, ValueVersion, Write};
-use rhio_core::messages::subscriber::burst::{MAX_BYTES, MAX_RECORDS};
-use rhio_core::messages::subscriber::writer::{
+use rhio_core::jetstream::burst::{MAX_BYTES, MAX_RECORDS};
+use rhio_core::jetstream::last_value::{LastValue, LastWriteDecision, ValueVersion};
+use rhio_core::jetstream::outgoing::Outgoing;
+use rhio_messages_proto::subscriber::applier::Write;
+use rhio_messages_proto::subscriber::writer::{
     ACK_TIMEOUT, Destination, DestinationError, ELECTION_TIMEOUT, untracked_turn,
 };
-use rhio_core::messages::verify::content::is_server_marker;
 use rhio_nats::read::ReadError;
 use rhio_nats::sink::SinkError;
 use rhio_replication::runtime::clock::{MAX_SKEW, now_nanos};

@@ -1,22 +1,25 @@
-//! The IO of the core's [stream writer](rhio_core::messages::subscriber::writer), on a NATS connection. It decides
+//! The IO of the core's [stream writer](rhio_messages_proto::subscriber::writer), on a NATS connection. It decides
 //! nothing. A `mark` is the reply id that matches an ack to its record. The node's writers of an `exclusive` stream
-//! take turns under a lock, and store an [intent](rhio_core::messages::subscriber::intent) before each write.
+//! take turns under a lock, and store an [intent](rhio_messages_proto::subscriber::intent) before each write.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_core::headers::Stamp;
 use rhio_core::id::{LocalSeq, OpHash, SourceSeq};
+use rhio_core::jetstream::burst::LeaderWait;
+use rhio_core::jetstream::burst::{BurstLimit, StreamEnd};
+use rhio_core::jetstream::outgoing::Outgoing;
+use rhio_core::jetstream::tally::Tally;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers::Stamp;
-use rhio_core::messages::subscriber::applier::{Outgoing, Write};
-use rhio_core::messages::subscriber::burst::{BurstLimit, StreamEnd};
-use rhio_core::messages::subscriber::intent::{Evidence, Resolution};
-use rhio_core::messages::subscriber::writer::{
-    ACK_TIMEOUT, Ack, BurstKind, Confirmed, Destination, IntentStore, LeaderWait, ListedMessage, Tally,
-};
 use rhio_core::subject::Filter;
+use rhio_messages_proto::subscriber::applier::Write;
+use rhio_messages_proto::subscriber::intent::{Evidence, Resolution};
+use rhio_messages_proto::subscriber::writer::{
+    ACK_TIMEOUT, Ack, BurstKind, Confirmed, Destination, IntentStore, ListedMessage,
+};
 use rhio_nats::sink::Sink;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
@@ -25,6 +28,7 @@ use tracing::debug;
 use super::exclusive::Exclusive;
 use crate::intent_log::Turn;
 use crate::subscriber::error::ApplyError;
+use crate::subscriber::found::find_records;
 use crate::subscriber::recovery::readers::stored_message;
 use crate::subscriber::recovery::retry::Clock;
 use crate::subscription::Subscription;
@@ -240,7 +244,7 @@ impl Destination for NatsDestination<'_> {
         let filter = &self.subscription.local_filter;
         let watermarks = self.subscription.local_watermarks(&[]);
         let (found, _) =
-            self.sink.find_records(filter, &self.local_filter, &self.incarnation, after, &watermarks).await?;
+            find_records(&self.sink, filter, &self.local_filter, &self.incarnation, after, &watermarks).await?;
         Ok(found.among(records))
     }
 }

@@ -1,5 +1,5 @@
 //! A session's access to a destination stream that only rhio should write (`exclusive`). Writers take turns under a
-//! lock, and first store an [intent](rhio_core::messages::subscriber::intent), which assigns the next sequences to
+//! lock, and first store an [intent](rhio_messages_proto::subscriber::intent), which assigns the next sequences to
 //! their messages. After a failed write, the stream's last sequence then shows how many were stored, even if consumers
 //! have removed them. `Evidence` says, for each sequence after the intent's `base`, whether the intended message or
 //! another client's took it.
@@ -7,12 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_core::headers;
 use rhio_core::id::{LocalSeq, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers;
-use rhio_core::messages::subscriber::intent::{self, Evidence, Intent, Origin, Resolution, Stored};
 use rhio_core::subject::Filter;
+use rhio_messages_proto::subscriber::intent;
+use rhio_messages_proto::subscriber::intent::{Evidence, Intent, Origin, Resolution, Stored};
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_replication::status::EntryStatus;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};

@@ -1,14 +1,15 @@
 //! Skips records that exceed a size limit of the destination, so that they do not block the rest.
 //!
-//! [`OversizePolicy`](rhio_core::messages::subscriber::write_strategy::OversizePolicy) decides when to stop retrying
+//! [`OversizePolicy`](rhio_messages_proto::subscriber::write_strategy::OversizePolicy) decides when to stop retrying
 //! one. Sizes include the headers that rhio adds.
 
 use std::time::Duration;
 
+use rhio_core::headers::Stamp;
+use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers::Stamp;
-use rhio_core::messages::subscriber::applier::{Outgoing, Write};
-use rhio_core::messages::subscriber::write_strategy::Oversized;
+use rhio_messages_proto::subscriber::applier::Write;
+use rhio_messages_proto::subscriber::write_strategy::Oversized;
 
 use super::StreamWriter;
 use crate::subscriber::stores::keys::KeyPolicy;

@@ -8,8 +8,10 @@ use std::collections::{BTreeSet, HashSet};
 use std::slice;
 
 use rhio_core::id::LocalSeq;
-use rhio_core::messages::subscriber::applier::{LastValue, LastWriteDecision, Outgoing, Write};
-use rhio_core::messages::subscriber::writer::Destination;
+use rhio_core::jetstream::last_value::{LastValue, LastWriteDecision};
+use rhio_core::jetstream::outgoing::Outgoing;
+use rhio_messages_proto::subscriber::applier::Write;
+use rhio_messages_proto::subscriber::writer::Destination;
 use rhio_nats::fault::{Limit, ServerFault};
 use rhio_nats::sink::{SinkError, is_queryable};
 use rhio_replication::status::diagnostic::Diagnostic;

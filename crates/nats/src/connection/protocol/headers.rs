@@ -1,9 +1,9 @@
-//! Parses the status line of a header block. [`rhio_core::messages::headers`] parses the rest.
+//! Parses the status line of a header block. [`rhio_core::headers`] parses the rest.
 
 #![expect(clippy::indexing_slicing, reason = "the indexes are search results")]
 
 use rhio_core::codec::decimal;
-pub use rhio_core::messages::headers::{CRLF, VERSION, get, lines};
+pub use rhio_core::headers::{CRLF, VERSION, get, lines};
 
 /// A status such as `408 Request Timeout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

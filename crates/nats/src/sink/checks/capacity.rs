@@ -1,9 +1,9 @@
 //! Predicts whether a destination stream that rejects messages when it is full (`discard: new`) has capacity for a
 //! write.
 
-use rhio_core::messages::headers::{Condition, Stamp};
-use rhio_core::messages::subscriber::applier::Outgoing;
-use rhio_core::messages::subscriber::burst::BurstLimit;
+use rhio_core::headers::{Condition, Stamp};
+use rhio_core::jetstream::burst::BurstLimit;
+use rhio_core::jetstream::outgoing::Outgoing;
 
 use crate::fault::{Limit, ServerFault};
 use crate::jetstream::facts::{Retention, StreamFacts};

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use rhio_core::messages::headers::Stamp;
-use rhio_core::messages::subscriber::applier::Outgoing;
+use rhio_core::headers::Stamp;
+use rhio_core::jetstream::outgoing::Outgoing;
 
 use crate::connection::raw::exchange::Exchange;
 use crate::sink::destination::{Destination, MAX_CONDITION_LEN};

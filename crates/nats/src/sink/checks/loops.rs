@@ -8,9 +8,9 @@
 
 use std::time::Duration;
 
+use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_core::log::descriptor::Source;
 use rhio_core::log::record::Position;
-use rhio_core::messages::subscriber::applier::Outgoing;
 use tokio::task::JoinHandle;
 
 use super::control_line::SHORT_SUBJECT_LEN;

@@ -3,9 +3,9 @@
 
 use std::collections::HashMap;
 
+use rhio_core::headers;
 use rhio_core::id::{LocalSeq, PublicKey};
-use rhio_core::messages::headers;
-use rhio_core::messages::subscriber::applier::{LastValue, ValueVersion};
+use rhio_core::jetstream::last_value::{LastValue, ValueVersion};
 
 use crate::jetstream::wire::{Lookup, StoredMessage};
 use crate::read::ReadError;

@@ -15,7 +15,7 @@ use futures_util::future::{OptionFuture, join_all};
 use futures_util::{FutureExt, StreamExt, stream};
 use rhio_core::budget::{Allotment, Budget};
 use rhio_core::id::PublicKey;
-use rhio_core::messages::publisher::ingest::sharing::{UnwantedBytes, join_range, linger, pending_share};
+use rhio_core::jetstream::sharing::{UnwantedBytes, join_range, linger, pending_share};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;

@@ -5,7 +5,7 @@ use rhio_core::log::body::Body;
 use rhio_core::log::manifest::{Losses, Manifest, ManifestEntry};
 use rhio_core::log::operation::Head;
 use rhio_core::log::record::{CanonicalRecord, Position};
-use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::log::tail::Tail;
 use rhio_core::wire::{Absent, encode_batch, encode_batch_with};
 
 use super::*;

@@ -15,11 +15,12 @@ use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
-use rhio_core::objects::index::{Index, IndexedLogs, StoreError};
-use rhio_core::objects::keys::KeyFilter;
-use rhio_core::objects::publisher::inventory::Inventory;
-use rhio_core::objects::publisher::resume::{self, Catalogs, Commits, Resumed, WantedCatalog, resume_indexed};
+use rhio_core::object::keys::KeyFilter;
 use rhio_nats::state::{StateError, StateStore};
+use rhio_objects_proto::index::{Index, IndexedLogs, StoreError};
+use rhio_objects_proto::publisher::inventory::Inventory;
+use rhio_objects_proto::publisher::resume;
+use rhio_objects_proto::publisher::resume::{Catalogs, Commits, Resumed, WantedCatalog, resume_indexed};
 
 use super::error::PublishError;
 use super::history::History;

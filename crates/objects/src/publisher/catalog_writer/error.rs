@@ -1,9 +1,11 @@
 //! What ends an attempt to publish a bucket.
 
-use rhio_core::objects::index::StoreError;
 use rhio_nats::state::StateError;
+use rhio_objects_proto::index::StoreError;
 use rhio_replication::status::diagnostic::ErrorCode;
 use thiserror::Error;
+
+use crate::index;
 
 #[derive(Debug, Error)]
 pub enum PublishError {
@@ -21,7 +23,7 @@ impl From<&PublishError> for ErrorCode {
     fn from(error: &PublishError) -> Self {
         match error {
             PublishError::State(error) => error.into(),
-            PublishError::Index(error) => error.into(),
+            PublishError::Index(error) => index::error_code(error),
             PublishError::LogUncertain(_) => Self::StateFailed,
             PublishError::Superseded => Self::PrivateKeyInUse,
         }

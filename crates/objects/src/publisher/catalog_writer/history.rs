@@ -7,7 +7,7 @@ use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::catalog::scope::ScopeMark;
 use rhio_core::log::operation::Operation;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::keys::KeyFilter;
+use rhio_core::object::keys::KeyFilter;
 use serde::{Deserialize, Serialize};
 
 use super::scope_marks::Tombstones;

@@ -1,9 +1,9 @@
-//! Logs the [marks](rhio_core::objects::moves) of a publication with `move`.
+//! Logs the [marks](rhio_objects_proto::moves) of a publication with `move`.
 
 use rhio_core::log::catalog::{Catalog, CatalogEntry, Put};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::moves;
-use rhio_core::objects::publisher::scan::ScanScheduler;
+use rhio_objects_proto::moves;
+use rhio_objects_proto::publisher::scan::ScanScheduler;
 use rhio_replication::runtime::clock::now_millis;
 use tokio::sync::oneshot;
 

@@ -1,8 +1,8 @@
 //! Continues the catalog in memory after a NATS restart or a failed request, if the state stream still has all of it.
 
 use rhio_core::log::record::Position;
-use rhio_core::objects::publisher::reconnect::{LastCommit, StoredEnd, compare};
-use rhio_core::objects::publisher::scan::ScanScheduler;
+use rhio_objects_proto::publisher::reconnect::{LastCommit, StoredEnd, compare};
+use rhio_objects_proto::publisher::scan::ScanScheduler;
 use tracing::info;
 
 use super::{CatalogWriter, PublishError};

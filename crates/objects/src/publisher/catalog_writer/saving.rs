@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rhio_core::objects::index::StoreError;
-use rhio_core::objects::publisher::scan::ScanScheduler;
+use rhio_objects_proto::index::StoreError;
+use rhio_objects_proto::publisher::scan::ScanScheduler;
 use tokio::time::Instant;
 
 use super::scope_marks::ScopeMarks;

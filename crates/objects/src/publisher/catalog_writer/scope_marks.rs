@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, VecDeque};
 use rhio_core::log::catalog::scope::ScopeMark;
 use rhio_core::log::catalog::{Catalog, CatalogEntry, MAX_ENTRIES};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::markers::CommitMarkers;
-use rhio_core::objects::moves;
-use rhio_core::objects::publisher::inventory::{Inventory, Snapshot};
+use rhio_objects_proto::markers::CommitMarkers;
+use rhio_objects_proto::moves;
+use rhio_objects_proto::publisher::inventory::{Inventory, Snapshot};
 
 /// The most deletes of older epochs that a new one repeats, for subscribers that missed them.
 const MAX_TOMBSTONES: usize = 100_000;

@@ -1,7 +1,7 @@
 //! Parses a bucket notification in MinIO's format, which follows S3's.
 
 use percent_encoding::percent_decode_str;
-use rhio_core::objects::publisher::scan::NotifiedChange;
+use rhio_objects_proto::publisher::scan::NotifiedChange;
 use serde::Deserialize;
 
 /// The size limit in bytes. A notification about one object has about 1 KiB.

@@ -4,8 +4,8 @@
 
 use rhio_blobs::bucket::Page;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScannedObject};
 use rhio_core::shell;
+use rhio_objects_proto::publisher::scan::{ScanRequest, ScanResult, ScannedObject};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 
 use super::Scanner;

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use rhio_core::objects::publisher::scan::ScanRequest;
+use rhio_objects_proto::publisher::scan::ScanRequest;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::store::LARGE;
@@ -87,7 +87,7 @@ impl Lanes {
 #[cfg(test)]
 mod tests {
     use rhio_core::object::ObjectKey;
-    use rhio_core::objects::publisher::scan::ScannedObject;
+    use rhio_objects_proto::publisher::scan::ScannedObject;
 
     use super::*;
 

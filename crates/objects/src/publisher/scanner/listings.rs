@@ -13,7 +13,7 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use rhio_blobs::bucket::{Bucket, BucketError, Change, Changes, Page};
 use rhio_core::backoff::Backoff;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::publisher::polling::Polling;
+use rhio_objects_proto::publisher::polling::Polling;
 use tokio::time::Instant;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(200);

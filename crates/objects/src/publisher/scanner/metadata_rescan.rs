@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rhio_blobs::bucket::Bucket;
 use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::publisher::polling::RESCAN_BATCH;
+use rhio_objects_proto::publisher::polling::RESCAN_BATCH;
 use tokio::task::JoinSet;
 use tracing::debug;
 

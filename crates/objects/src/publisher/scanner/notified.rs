@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rhio_core::objects::publisher::polling::MIN_DELAY;
+use rhio_objects_proto::publisher::polling::MIN_DELAY;
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::time::Instant;

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use rhio_blobs::bucket::folder::FolderBucket;
 use rhio_core::backoff::Backoff;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::publisher::scan::ScanRequest;
+use rhio_objects_proto::publisher::scan::ScanRequest;
 use rhio_process::writers::is_open_for_writing;
 use rhio_replication::runtime::clock::now_millis;
 use tokio::time::{Instant, sleep_until};

@@ -7,7 +7,7 @@
 
 use rhio_blobs::bucket::{BucketError, Listed, Object, Skipped, Unfit};
 use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
-use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScannedObject};
+use rhio_objects_proto::publisher::scan::{ScanRequest, ScanResult, ScannedObject};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 
 use crate::bucket::side_files::SideFiles;

@@ -4,8 +4,8 @@ use parking_lot::RwLock;
 use rhio_blobs::bucket::WriteKind;
 use rhio_blobs::bucket::s3::{ExclusiveKeys, Exclusivity};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::succession::SiteRole;
 use rhio_core::settings::router::{PublishBucket, SubscribeBucket};
+use rhio_objects_proto::succession::SiteRole;
 
 /// A bucket and a key prefix.
 type Scope = (String, String);

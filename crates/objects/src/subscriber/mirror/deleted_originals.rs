@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use rhio_core::shell;
+use rhio_objects_proto::subscriber::transfer_plan::TransferPlan;
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::status::Count;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};

@@ -9,8 +9,8 @@ use std::time::Duration;
 use anyhow::Result;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
-use rhio_core::objects::succession::SiteRole;
+use rhio_objects_proto::subscriber::transfer_plan::TransferPlan;
+use rhio_objects_proto::succession::SiteRole;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::{Expectation, TransferPlan};
+use rhio_objects_proto::subscriber::transfer_plan::{Expectation, TransferPlan};
 
 use crate::context::Context;
 use crate::integrity::query;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use rhio_core::backoff::Backoff;
-use rhio_core::objects::succession::SiteRole;
+use rhio_objects_proto::succession::SiteRole;
 use rhio_replication::services::Service;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::time::{Instant, sleep};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::{Expectation, TransferPlan};
+use rhio_objects_proto::subscriber::transfer_plan::{Expectation, TransferPlan};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::time::{Instant, sleep};
 

@@ -3,7 +3,7 @@
 //! A restore does that to every object. Such a write counts as stored before the edit, so the edit replaces it.
 
 use rhio_core::log::catalog::Put;
-use rhio_core::objects::succession::VersionId;
+use rhio_objects_proto::succession::VersionId;
 use rhio_replication::services::Service;
 
 use crate::integrity::query;

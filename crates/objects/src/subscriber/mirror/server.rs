@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::{Expectation, TransferPlan};
+use rhio_objects_proto::subscriber::transfer_plan::{Expectation, TransferPlan};
 use rhio_replication::services::{Route, Service};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};

@@ -1,7 +1,7 @@
 //! Reports and confirms the mass deletes and mass overwrites that a plan holds. One command confirms both.
 
-use rhio_core::objects::subscriber::transfer_plan::{HeldOverwrites, TransferPlan, UnconfirmedDeletes};
 use rhio_core::shell;
+use rhio_objects_proto::subscriber::transfer_plan::{HeldOverwrites, TransferPlan, UnconfirmedDeletes};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tracing::info;
 

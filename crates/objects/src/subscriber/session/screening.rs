@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::{Admission, TransferPlan};
+use rhio_objects_proto::subscriber::transfer_plan::{Admission, TransferPlan};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};

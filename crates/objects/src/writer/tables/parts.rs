@@ -6,8 +6,8 @@ use std::sync::Arc;
 use rhio_blobs::bucket::{Bucket, Listed, Object};
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::moves;
-use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
+use rhio_objects_proto::moves;
+use rhio_objects_proto::subscriber::transfer_plan::TransferPlan;
 use tokio::time::timeout;
 
 use super::moved_parts::{Departure, Departures};

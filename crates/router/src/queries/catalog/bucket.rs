@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 
 use rhio_api::CommandError;
 use rhio_core::object::{Attributes, ObjectKey};
-use rhio_core::objects::ObjectVersion;
-use rhio_core::objects::hidden::HiddenFolders;
-use rhio_core::objects::listing::{Filter, Page};
-use rhio_core::objects::publisher::inventory::Inventory;
-use rhio_core::objects::subscriber::replica::CatalogReplica;
-use rhio_core::objects::subscriber::slots::overlap;
 use rhio_nats::state::RecordHandle;
 use rhio_objects::publication::BucketPublication;
 use rhio_objects::subscription::BucketSubscription;
 use rhio_objects::subscription::queries::Entry;
+use rhio_objects_proto::ObjectVersion;
+use rhio_objects_proto::hidden::HiddenFolders;
+use rhio_objects_proto::listing::{Filter, Page};
+use rhio_objects_proto::publisher::inventory::Inventory;
+use rhio_objects_proto::subscriber::replica::CatalogReplica;
+use rhio_objects_proto::subscriber::slots::overlap;
 
 use super::{CatalogInfo, CatalogObject, INCOMPLETE, LOADING, MAX_LIMIT, Router, Source, own_entry};
 

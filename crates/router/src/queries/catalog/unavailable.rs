@@ -2,8 +2,8 @@
 //! that does not store the object shows no error, so each explanation refers to the author's.
 
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::replica::CatalogReplica;
 use rhio_nats::state::RecordHandle;
+use rhio_objects_proto::subscriber::replica::CatalogReplica;
 use rhio_replication::status::diagnostic::ErrorCode;
 
 use super::{CatalogObject, Router, Source, read};

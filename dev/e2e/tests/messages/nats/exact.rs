@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use common::{SOON, expect_departures, finish, start};
 use p2panda_core::SigningKey;
+use rhio_core::headers::restore;
 use rhio_core::id::{PublicKey, SourceSeq};
-use rhio_core::messages::headers::restore;
 use rhio_core::settings::nats::{Endpoint, Nats};
 use rhio_core::subject::Filter;
 use rhio_nats::client::connect::{ConnectSettings, connect};

@@ -6,7 +6,7 @@ use rhio_core::id::SourceSeq;
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::log::record::{CanonicalRecord, SourceRecord};
-use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::log::tail::Tail;
 use rhio_core::settings::nats::{Endpoint, Nats};
 use rhio_core::subject::Filter;
 use rhio_nats::client::Client;

@@ -235,7 +235,7 @@ async fn the_author_redirects_no_reader_to_a_partial_replica() {
     let report = String::from_utf8(b.rhio.cli(&["check"]).await.stdout).unwrap();
     assert!(report.contains("needs no local bucket"), "{report}");
     c.start().await;
-    let large = common::buckets::content(1, rhio_core::sources::fan_out::LARGE_CONTENT as usize);
+    let large = common::buckets::content(1, rhio_core::object::sizes::LARGE_CONTENT as usize);
     wait_for_object(&c, "inbox", "first", b"1").await;
     put(&a, "out", "large", large.clone()).await;
     wait_for_object(&c, "inbox", "large", &large).await;

@@ -5,10 +5,10 @@ use common::buckets::{Heard, Kind, cluster, delete, get, keys, put, wait_for_obj
 use common::peer::Peer;
 use common::s3_proxy::{Asked, Fate, Response, S3Proxy};
 use rhio_core::id::PublicKey;
-use rhio_core::objects::shard::Shard;
 use rhio_core::wire::CloseCode;
 use rhio_net::protocol::shard;
 use rhio_net::stream::{self, StreamError};
+use rhio_objects_proto::shard::Shard;
 use serde_json::{Value, json};
 use testkit::{Cluster, Node, eventually};
 

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use rhio_core::log::append::to_own;
 use rhio_core::log::commit::Commit;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::index::StoreError;
-use rhio_core::objects::publisher::reconnect::StoredEnd;
+use rhio_objects_proto::index::StoreError;
+use rhio_objects_proto::publisher::reconnect::StoredEnd;
 
 use super::commits::{CatalogCommit, Unappended};
 use super::publishing::Publishing;

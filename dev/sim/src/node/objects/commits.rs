@@ -6,7 +6,7 @@ use rhio_core::log::append::PendingCommit;
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::objects::publisher::resume::Commits;
+use rhio_objects_proto::publisher::resume::Commits;
 
 use crate::broken::Broken;
 use crate::nats::{Lost, Nats, Request, Which};

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::{Outcome, PriorState, Task};
-use rhio_core::objects::writer::bucket::{
+use rhio_objects_proto::subscriber::transfer_plan::{Outcome, PriorState, Task};
+use rhio_objects_proto::writer::bucket::{
     BucketCapabilities, DestinationObject, ObjectCheck, ObjectCheckResults, ObjectOrigin, PutAction, WriteAttempts,
     WriteObservations,
 };
@@ -28,7 +28,7 @@ pub struct Fetcher {
     pub journal: Rc<Journal>,
 }
 
-/// Runs a decision of [`rhio_core::objects::writer::bucket`], and answers its checks from the object.
+/// Runs a decision of [`rhio_objects_proto::writer::bucket`], and answers its checks from the object.
 fn decide<T>(
     object: &Object,
     source: Option<BlobHash>,

@@ -9,9 +9,9 @@ use rhio_core::log::append::to_copy;
 use rhio_core::log::catalog::progress::Progress;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::replica::{Append, CatalogAction, CatalogReplica};
-use rhio_core::objects::subscriber::transfer_plan::{Outcome, PriorState, Task, TransferPlan};
 use rhio_core::wire::{Frame, Interest, LogState, Pull};
+use rhio_objects_proto::subscriber::replica::{Append, CatalogAction, CatalogReplica};
+use rhio_objects_proto::subscriber::transfer_plan::{Outcome, PriorState, Task, TransferPlan};
 
 use super::BUCKET;
 use super::commits::{CatalogCommit, Unappended};

@@ -1,12 +1,13 @@
-//! What a subscription to a bucket holds: [`rhio_core::objects::subscriber::replica`] decides, this looks and writes for it.
+//! What a subscription to a bucket holds: [`rhio_objects_proto::subscriber::replica`] decides, this looks and writes for it.
 
 use bytes::Bytes;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Head, OperationError};
-use rhio_core::objects::index::{Index, IndexedLogs, StoreError};
-use rhio_core::objects::subscriber::replica::{CatalogCopies, CatalogReplica, StoredCopy};
-use rhio_core::objects::subscriber::transfer_plan::{Deletes, TransferPlan};
+use rhio_core::object::deletes::Deletes;
+use rhio_objects_proto::index::{Index, IndexedLogs, StoreError};
+use rhio_objects_proto::subscriber::replica::{CatalogCopies, CatalogReplica, StoredCopy};
+use rhio_objects_proto::subscriber::transfer_plan::TransferPlan;
 
 use super::commits::CommitReader;
 use super::index::IndexAccess;

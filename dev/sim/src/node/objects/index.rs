@@ -5,7 +5,7 @@ use std::cell::Cell;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Head;
-use rhio_core::objects::index::{Index, StoreError};
+use rhio_objects_proto::index::{Index, StoreError};
 
 use super::commits::CommitReader;
 use crate::broken::Broken;

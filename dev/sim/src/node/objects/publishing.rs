@@ -5,11 +5,11 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::total::Total;
 use rhio_core::log::writer::Writer;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::index::StoreError;
-use rhio_core::objects::markers::CommitMarkers;
-use rhio_core::objects::publisher::inventory::{Inventory, ListingOutcome, Snapshot};
-use rhio_core::objects::publisher::resume::Resumed;
-use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScanScheduler, ScannedObject};
+use rhio_objects_proto::index::StoreError;
+use rhio_objects_proto::markers::CommitMarkers;
+use rhio_objects_proto::publisher::inventory::{Inventory, ListingOutcome, Snapshot};
+use rhio_objects_proto::publisher::resume::Resumed;
+use rhio_objects_proto::publisher::scan::{ScanRequest, ScanResult, ScanScheduler, ScannedObject};
 
 use super::index::SaveTimer;
 use super::serve::View;

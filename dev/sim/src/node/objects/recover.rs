@@ -1,12 +1,12 @@
-//! How a catalog is found or begun: [`rhio_core::objects::publisher::resume`] decides, this looks and writes for it.
+//! How a catalog is found or begun: [`rhio_objects_proto::publisher::resume`] decides, this looks and writes for it.
 
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Head;
 use rhio_core::log::start::next_epoch;
-use rhio_core::objects::index::{Index, IndexedLogs, StoreError};
-use rhio_core::objects::publisher::reconnect::{LastCommit, StoredEnd, compare};
-use rhio_core::objects::publisher::resume::{Catalogs, Resumed, WantedCatalog, resume_indexed};
+use rhio_objects_proto::index::{Index, IndexedLogs, StoreError};
+use rhio_objects_proto::publisher::reconnect::{LastCommit, StoredEnd, compare};
+use rhio_objects_proto::publisher::resume::{Catalogs, Resumed, WantedCatalog, resume_indexed};
 
 use super::BUCKET;
 use super::commits::CommitReader;

@@ -9,8 +9,8 @@ use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
 use rhio_core::log::session::{Session, Step, Unsent};
 use rhio_core::log::total::Total;
-use rhio_core::objects::publisher::reconnect::{StoredEnd, compare_epochs};
 use rhio_core::wire::{Batch, CloseCode, Frame, LogState, Pull, Want};
+use rhio_objects_proto::publisher::reconnect::{StoredEnd, compare_epochs};
 
 use crate::base::{MS, NodeId};
 use crate::exec::Cx;

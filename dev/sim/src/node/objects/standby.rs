@@ -3,9 +3,9 @@
 //! It is a task of the leader's process with its own volume and connections. The next process picks either volume, which
 //! stands for a restart or a takeover.
 
-use rhio_core::objects::publisher::resume::follow;
-use rhio_core::objects::subscriber::replica::CatalogReplica;
-use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
+use rhio_objects_proto::publisher::resume::follow;
+use rhio_objects_proto::subscriber::replica::CatalogReplica;
+use rhio_objects_proto::subscriber::transfer_plan::TransferPlan;
 
 use super::held::{Copied, rule};
 use super::index::IndexAccess;

@@ -1,7 +1,8 @@
 //! Passes the replies to one burst to rhio-core's [`Tally`].
 
 use rhio_core::id::LocalSeq;
-use rhio_core::messages::subscriber::writer::{self, Tally};
+use rhio_core::jetstream::tally::Tally;
+use rhio_messages_proto::subscriber::writer;
 
 use crate::model::publish::{Rejection, Reply, ReplyTo};
 

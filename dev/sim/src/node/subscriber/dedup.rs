@@ -1,27 +1,28 @@
-//! The IO of [`rhio_core::messages::subscriber::dedup`], for a node with one subscription that reads from its author.
+//! The IO of [`rhio_messages_proto::subscriber::dedup`], for a node with one subscription that reads from its author.
 
 use std::time::Duration;
 use std::vec::IntoIter;
 
 use bytes::Bytes;
 use rhio_core::id::{LocalSeq, OpSeq, PublicKey, SourceSeq};
+use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
-use rhio_core::messages::subject_map::SubjectMap;
-use rhio_core::messages::subscriber::applier::Outgoing;
-use rhio_core::messages::subscriber::dedup::io::{
+use rhio_core::settings::overlap::SubscriptionScope;
+use rhio_core::settings::start::Start;
+use rhio_core::subject::Filter;
+use rhio_core::subject::map::SubjectMap;
+use rhio_core::wire::{Floor, LogState, Pull, Want};
+use rhio_messages_proto::subscriber::dedup;
+use rhio_messages_proto::subscriber::dedup::io::{
     Checkpoint, Checkpoints, Destination, Driver, OwnLog, Payloads, Provider, Rival, Skipped, State, StreamSettings,
     StreamState,
 };
-use rhio_core::messages::subscriber::dedup::listing::{Next, announced};
-use rhio_core::messages::subscriber::dedup::{self, DedupGuard, Scopes, Target, TwinsEnd, other_logs};
-use rhio_core::messages::subscriber::overlap::SubscriptionScope;
-use rhio_core::messages::subscriber::readers::{MessageReader, StoredMessage};
-use rhio_core::messages::subscriber::resume::{LocalStream, ResumePoint};
-use rhio_core::messages::subscriber::start::Start;
-use rhio_core::subject::Filter;
-use rhio_core::wire::{Floor, LogState, Pull, Want};
+use rhio_messages_proto::subscriber::dedup::listing::{Next, announced};
+use rhio_messages_proto::subscriber::dedup::{DedupGuard, Scopes, Target, TwinsEnd, other_logs};
+use rhio_messages_proto::subscriber::readers::{MessageReader, StoredMessage};
+use rhio_messages_proto::subscriber::resume::{LocalStream, ResumePoint};
 
 use super::error::SessionError;
 use super::peer::{Operations, Peer};

@@ -3,7 +3,7 @@
 use rhio_core::id::{LocalSeq, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::subscriber::applier::EarlyRecords;
+use rhio_messages_proto::subscriber::applier::EarlyRecords;
 
 use super::session::Session;
 use crate::nats::Lost;

@@ -1,10 +1,10 @@
 //! Why a subscriber's session ends.
 
-use rhio_core::messages::subscriber::burst::OutOfOrder;
-use rhio_core::messages::subscriber::dedup::DedupError;
-use rhio_core::messages::subscriber::write_strategy::SessionEnd;
-use rhio_core::messages::subscriber::writer::{DestinationError, WriteError};
+use rhio_core::jetstream::capabilities::SessionEnd;
 use rhio_core::sources::providers::Gap;
+use rhio_messages_proto::subscriber::burst::OutOfOrder;
+use rhio_messages_proto::subscriber::dedup::DedupError;
+use rhio_messages_proto::subscriber::writer::{DestinationError, WriteError};
 
 use crate::model::publish::Rejection;
 use crate::nats::Lost;

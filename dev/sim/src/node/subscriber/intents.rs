@@ -1,15 +1,15 @@
-//! Stores the [intents](rhio_core::messages::subscriber::intent) of an exclusive stream, and gathers the evidence that
+//! Stores the [intents](rhio_messages_proto::subscriber::intent) of an exclusive stream, and gathers the evidence that
 //! resolves them. A site has one subscription, so there are no turns to take.
 
 use std::cell::RefMut;
 
+use rhio_core::headers;
 use rhio_core::id::{LocalSeq, SourceSeq};
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers;
-use rhio_core::messages::subscriber::intent::{
+use rhio_messages_proto::subscriber::intent::{
     Evidence, Intent, Intents, Origin, Resolution, Stored, distrust_unknown,
 };
-use rhio_core::messages::subscriber::writer::{Confirmed, IntentStore, WriteError};
+use rhio_messages_proto::subscriber::writer::{Confirmed, IntentStore, WriteError};
 
 use super::error::SessionError;
 use super::session::{IntentLog, Session};

@@ -19,13 +19,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use rhio_core::id::{LocalSeq, LogId};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::start::startable;
-use rhio_core::messages::subscriber::applier::{LossBounds, PartialOperations};
-use rhio_core::messages::subscriber::resume::is_done;
-use rhio_core::messages::subscriber::writer::WriteError;
 use rhio_core::peers::grant::{SignedGrant, listed};
+use rhio_core::sources::loss_bounds::LossBounds;
 use rhio_core::sources::providers::{Gap, Providers};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Frame, Interest, LogState};
+use rhio_messages_proto::subscriber::applier::PartialOperations;
+use rhio_messages_proto::subscriber::resume::is_done;
+use rhio_messages_proto::subscriber::writer::WriteError;
 
 use super::store::{grant_subject, source};
 use super::{identity, recall, replica};

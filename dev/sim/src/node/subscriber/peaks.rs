@@ -1,11 +1,11 @@
-//! Stores the positions after which the source's clock went back, as the IO of [`rhio_core::messages::subscriber::peaks`].
+//! Stores the positions after which the source's clock went back, as the IO of [`rhio_messages_proto::subscriber::peaks`].
 
 use rhio_core::id::{LogId, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
-use rhio_core::messages::identity::peaks;
-use rhio_core::messages::subscriber::peaks::StoredPeaks;
+use rhio_messages_proto::identity::peaks;
+use rhio_messages_proto::subscriber::peaks::StoredPeaks;
 
 use super::error::SessionError;
 use super::recovery::Recovery;

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use rhio_core::log::operation::Operation;
-use rhio_core::messages::subscriber::readers::{OperationReader, ReadOperation};
 use rhio_core::wire::{Frame, LogState, Pull};
+use rhio_messages_proto::subscriber::readers::{OperationReader, ReadOperation};
 
 use super::error::SessionError;
 use crate::exec::Cx;

@@ -4,21 +4,25 @@ use std::slice;
 use std::time::Duration;
 
 use rhio_core::id::{LocalSeq, LogId};
+use rhio_core::jetstream::capabilities::SessionEnd;
 use rhio_core::log::operation::Head;
 use rhio_core::log::record::Position;
-use rhio_core::messages::subscriber::acknowledged::Acknowledged;
-use rhio_core::messages::subscriber::applier::{Applier, LossBounds, PartialOperations, Violation, Write};
-use rhio_core::messages::subscriber::dedup::{DedupError, DedupGuard, GuardState};
-use rhio_core::messages::subscriber::intent::Stored;
-use rhio_core::messages::subscriber::peaks::watermarks as peak_watermarks;
-use rhio_core::messages::subscriber::resume::{self, Copies, ResumePoint};
-use rhio_core::messages::subscriber::write_strategy::{Oversized, SessionEnd};
-use rhio_core::messages::subscriber::writer::{
+use rhio_core::peers::grant::RetainedRange;
+use rhio_core::sources::loss_bounds::LossBounds;
+use rhio_core::sources::providers::Gap;
+use rhio_core::wire::violation::Violation;
+use rhio_core::wire::{Batch, Floor, Frame, LogState, Slot};
+use rhio_messages_proto::subscriber::acknowledged::Acknowledged;
+use rhio_messages_proto::subscriber::applier::{Applier, PartialOperations, Write};
+use rhio_messages_proto::subscriber::dedup::{DedupError, DedupGuard, GuardState};
+use rhio_messages_proto::subscriber::intent::Stored;
+use rhio_messages_proto::subscriber::peaks::watermarks as peak_watermarks;
+use rhio_messages_proto::subscriber::resume;
+use rhio_messages_proto::subscriber::resume::{Copies, ResumePoint};
+use rhio_messages_proto::subscriber::write_strategy::Oversized;
+use rhio_messages_proto::subscriber::writer::{
     CheckpointLen, Destination, Group, WriteError, WriteHistory, Writer, WriterConfig,
 };
-use rhio_core::peers::grant::RetainedRange;
-use rhio_core::sources::providers::Gap;
-use rhio_core::wire::{Batch, Floor, Frame, LogState, Slot};
 
 use super::error::SessionError;
 use super::peer::Peer;

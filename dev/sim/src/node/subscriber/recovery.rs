@@ -1,13 +1,13 @@
-//! A subscriber's checkpoints and its destination, as the IO of [`rhio_core::messages::subscriber::resume`].
+//! A subscriber's checkpoints and its destination, as the IO of [`rhio_messages_proto::subscriber::resume`].
 
 use rhio_core::id::LocalSeq;
+use rhio_core::jetstream::capabilities::StreamCapabilities;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::subscriber::applier::{EarlyRecords, FoundRecords};
-use rhio_core::messages::subscriber::dedup::TwinsEnd;
-use rhio_core::messages::subscriber::resume::{Committed, Copies, LocalStream};
-use rhio_core::messages::subscriber::write_strategy::StreamCapabilities;
 use rhio_core::wire::Floor;
+use rhio_messages_proto::subscriber::applier::{EarlyRecords, FoundRecords};
+use rhio_messages_proto::subscriber::dedup::TwinsEnd;
+use rhio_messages_proto::subscriber::resume::{Committed, Copies, LocalStream};
 
 use super::error::SessionError;
 use super::session::Session;

@@ -3,7 +3,7 @@
 use rhio_core::id::SourceSeq;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::identity::source::precedes;
+use rhio_messages_proto::identity::source::precedes;
 
 use super::session::{RejectedRange, Session};
 use crate::nats::Lost;

@@ -1,15 +1,17 @@
-//! The destination stream, as the IO of rhio-core's [stream writer](rhio_core::messages::subscriber::writer).
+//! The destination stream, as the IO of rhio-core's [stream writer](rhio_messages_proto::subscriber::writer).
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use rhio_core::headers::Condition;
 use rhio_core::id::LocalSeq;
+use rhio_core::jetstream::burst::LeaderWait;
+use rhio_core::jetstream::burst::{BurstLimit, StreamEnd};
+use rhio_core::jetstream::outgoing::Outgoing;
+use rhio_core::jetstream::tally::Tally;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers::Condition;
-use rhio_core::messages::subscriber::applier::Outgoing;
-use rhio_core::messages::subscriber::burst::{BurstLimit, StreamEnd};
-use rhio_core::messages::subscriber::writer::{Ack, BurstKind, Destination, LeaderWait, ListedMessage, Tally};
+use rhio_messages_proto::subscriber::writer::{Ack, BurstKind, Destination, ListedMessage};
 
 use super::burst::Burst;
 use super::error::SessionError;

@@ -1,8 +1,8 @@
 //! `rhio promote` and `rhio demote` at one site, in the order of the router's `promotion.rs` and `demotion.rs`.
 
-use rhio_core::messages::consumers::promotion::{BacklogDifference, PromotionCandidate, PromotionMode, PromotionPlan};
-use rhio_core::messages::consumers::roles::{PromotionKind, Role, SiteRelation, compare};
-use rhio_core::messages::consumers::tally::{Backlog, BacklogScan, Checksum};
+use rhio_messages_proto::consumers::promotion::{BacklogDifference, PromotionCandidate, PromotionMode, PromotionPlan};
+use rhio_messages_proto::consumers::roles::{PromotionKind, Role, SiteRelation, compare};
+use rhio_messages_proto::consumers::tally::{Backlog, BacklogScan, Checksum};
 use testkit::failover::{CONSUMERS, Command, Consumer, Moved, Verb};
 
 use crate::failover::node::{Node, Snapshot, filters};

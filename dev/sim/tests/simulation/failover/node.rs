@@ -1,10 +1,11 @@
 //! One site's rounds, in the order of `crates/messages/src/consumers/round.rs`. The core takes the decisions.
 
-use rhio_core::messages::consumers::cursor::{ConsumerCursor, DestinationVisitor, Location};
-use rhio_core::messages::consumers::ownership::{ConsumerAction, Entry, Ownership};
-use rhio_core::messages::consumers::promotion::{PromotionCandidate, PromotionMode};
-use rhio_core::messages::consumers::roles::{self, Role, SiteRelation};
 use rhio_core::subject::Filter;
+use rhio_messages_proto::consumers::cursor::{ConsumerCursor, DestinationVisitor, Location};
+use rhio_messages_proto::consumers::ownership::{ConsumerAction, Entry, Ownership};
+use rhio_messages_proto::consumers::promotion::{PromotionCandidate, PromotionMode};
+use rhio_messages_proto::consumers::roles;
+use rhio_messages_proto::consumers::roles::{Role, SiteRelation};
 use testkit::failover::{Active, CONSUMERS, Consumer, Problem, Site, Status, selects, subject};
 
 use crate::failover::jetstream::{self, Message, Stream};

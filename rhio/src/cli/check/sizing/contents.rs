@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rhio_blobs::bucket::Bucket;
 use rhio_core::log::catalog::CatalogEntry;
-use rhio_core::objects::keys::KeyFilter;
+use rhio_core::object::keys::KeyFilter;
 use rhio_nats::state::catalog_sizes::CatalogSize;
 use tokio::time::{Instant, timeout_at};
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use rhio_core::objects::publisher::polling::{self, Polling, RESCAN_BATCH};
+use rhio_objects_proto::publisher::polling;
+use rhio_objects_proto::publisher::polling::{Polling, RESCAN_BATCH};
 use serde::Serialize;
 
 /// The key length at which the next two figures apply, and that is assumed without a sample.

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use rhio_blobs::bucket::s3::S3Server;
 use rhio_config::{Config, PeerRef, S3Endpoint};
 use rhio_core::id::PublicKey;
-use rhio_core::objects::keys::KeyFilter;
+use rhio_core::object::keys::KeyFilter;
 use rhio_nats::state::catalog_sizes::{self, CatalogSize};
 use rhio_router::{MAX_OBJECTS, memory_budget, memory_limit};
 use tokio::sync::OnceCell;

@@ -1,13 +1,13 @@
 //! A comparison's requests to the destination stream.
 
 use rhio_core::id::{LocalSeq, SourceSeq};
+use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
-use rhio_core::messages::subscriber::applier::Outgoing;
-use rhio_core::messages::subscriber::dedup::io::{Destination, StreamSettings, StreamState};
-use rhio_core::messages::subscriber::readers::StoredMessage;
 use rhio_core::subject::Filter;
+use rhio_messages_proto::subscriber::dedup::io::{Destination, StreamSettings, StreamState};
+use rhio_messages_proto::subscriber::readers::StoredMessage;
 use rhio_nats::sink::{PolledState, Presence};
 
 use super::DedupIo;

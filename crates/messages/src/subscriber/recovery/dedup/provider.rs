@@ -5,9 +5,9 @@ use std::time::Duration;
 use rhio_core::id::{OpSeq, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Head;
-use rhio_core::messages::subscriber::dedup::io::{Payloads, Provider};
-use rhio_core::messages::subscriber::dedup::listing::{Next, announced};
 use rhio_core::wire::{CloseCode, LogState};
+use rhio_messages_proto::subscriber::dedup::io::{Payloads, Provider};
+use rhio_messages_proto::subscriber::dedup::listing::{Next, announced};
 use rhio_net::stream::StreamError;
 use rhio_replication::forwarding::upstream::Upstream;
 

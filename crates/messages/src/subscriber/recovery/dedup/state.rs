@@ -3,8 +3,8 @@
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
-use rhio_core::messages::subscriber::dedup::TwinsEnd;
-use rhio_core::messages::subscriber::dedup::io::{Checkpoint, Checkpoints, OwnLog, Rival, Skipped, State};
+use rhio_messages_proto::subscriber::dedup::TwinsEnd;
+use rhio_messages_proto::subscriber::dedup::io::{Checkpoint, Checkpoints, OwnLog, Rival, Skipped, State};
 use rhio_nats::state::{self, LogSubject, StateError};
 use tracing::info;
 

@@ -1,0 +1,105 @@
+//! What the destination should hold under each key, for comparing it with the catalog while replication continues.
+//!
+//! A comparison has a *cut*: the number of entries that the catalog had when it started.
+
+use rhio_core::object::ObjectKey;
+
+use super::state::{Change, ChangeKind, Object};
+use super::{Admission, TransferPlan};
+use crate::ObjectVersion;
+
+/// A task fails once or twice in normal operation, when the author replaces or deletes the object during the transfer.
+const MAX_TRANSIENT_FAILURES: u32 = 2;
+
+/// What the destination should hold under a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Expectation {
+    /// This version: it was stored, or its transfer is stuck.
+    Present(ObjectVersion),
+    /// Nothing: the catalog has no such object.
+    Absent,
+    /// Nothing: the author has deleted the object, but the delete is held or stuck.
+    Deleted,
+    /// A put after the cut, or a delete, is being applied.
+    InFlight,
+    /// A put before the cut is not applied yet.
+    Behind,
+    /// The key is not selected, or its content is not admitted.
+    Excluded,
+    /// The author cannot read the object.
+    Unreadable,
+}
+
+/// The puts that are [`Expectation::Behind`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Outstanding {
+    pub objects: u64,
+    /// At least one is being transferred.
+    pub is_transferring: bool,
+}
+
+fn is_stuck(change: &Change) -> bool {
+    change.conflict || change.refused.is_some() || change.failures > MAX_TRANSIENT_FAILURES
+}
+
+impl TransferPlan {
+    fn expectation_of(&self, object: &Object, cut: u64) -> Expectation {
+        let Some(change) = object.change() else {
+            return match object.in_flight() {
+                Some(_) => Expectation::InFlight,
+                None => object.counted().cloned().map_or(Expectation::Absent, Expectation::Present),
+            };
+        };
+        match &change.kind {
+            ChangeKind::Delete if is_stuck(change) || self.deletes_held().is_some() => Expectation::Deleted,
+            ChangeKind::Put(_) if change.admission != Admission::Granted => Expectation::Excluded,
+            ChangeKind::Put(version) if is_stuck(change) => Expectation::Present(version.clone()),
+            ChangeKind::Put(_) if change.entry < cut => Expectation::Behind,
+            ChangeKind::Unread(..) if change.entry < cut => Expectation::Unreadable,
+            ChangeKind::Put(_) | ChangeKind::Unread(..) | ChangeKind::Delete => Expectation::InFlight,
+        }
+    }
+
+    pub fn expectation(&self, key: &ObjectKey, cut: u64) -> Expectation {
+        match self.objects.view(key) {
+            Some(row) => self.expectation_of(&row.value, cut),
+            None if self.selection.remote.contains(key) => Expectation::Excluded,
+            None => Expectation::Absent,
+        }
+    }
+
+    /// The expectations for the next `max` selected keys after the given one, and the key to continue after, which is
+    /// `None` on the last page.
+    pub fn expectations(
+        &self,
+        after: Option<&ObjectKey>,
+        max: usize,
+        cut: u64,
+    ) -> (Vec<(ObjectKey, Expectation)>, Option<ObjectKey>) {
+        let mut rest = self.objects.scan_after(after);
+        let page = rest.by_ref().take(max.max(1));
+        let page: Vec<_> = page.map(|row| (row.key.clone(), self.expectation_of(&row.value, cut))).collect();
+        let last = rest.next().and(page.last()).map(|(key, _)| key.clone());
+        (page, last)
+    }
+
+    /// The numbers of selected and of unselected keys.
+    pub fn key_counts(&self) -> (u64, u64) {
+        (self.objects.len() as u64, self.selection.remote.len() as u64)
+    }
+
+    /// The puts before the cut that are still expected to arrive. It visits every key with work.
+    pub fn outstanding(&self, cut: u64) -> Outstanding {
+        let mut outstanding = Outstanding::default();
+        for row in self.busy.iter().filter_map(|slot| self.objects.view_slot(slot)) {
+            let object = &row.value;
+            if let Some(change) = object.change()
+                && self.expectation_of(object, cut) == Expectation::Behind
+            {
+                outstanding.objects += 1;
+                outstanding.is_transferring |= object.in_flight().is_some() && !change.is_parked();
+            }
+        }
+        outstanding
+    }
+}

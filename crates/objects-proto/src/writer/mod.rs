@@ -1,0 +1,5 @@
+//! Decides how one object is written to a destination bucket.
+
+pub mod bucket;
+pub mod delta;
+pub mod ownership;
