@@ -21,12 +21,12 @@ use iroh::{Endpoint, RelayMode};
 use iroh_blobs::util::SendStream;
 use rhio_blobs::fetch::fetch;
 use rhio_blobs::hashing::Hasher;
-use rhio_blobs::serve::{BlobRequest, read_request, respond};
+use rhio_blobs::serve::{BlobRequest, read_request};
 
 #[path = "../tests/blobs/transfer/support.rs"]
 mod support;
 
-use support::{Blob, RecordingStream, content, pipe};
+use support::{Blob, RecordingStream, content, pipe, respond};
 
 const SIZE: usize = 256 * 1024 * 1024;
 const ROUNDS: usize = 5;
@@ -80,7 +80,7 @@ fn main() {
     measure("fetch, out of memory", || {
         runtime.block_on(async {
             let mut pieces =
-                fetch(response.clone(), RecordingStream::default(), blob.hash, blob.size(), 0..blob.size());
+                fetch(response.clone(), RecordingStream::default(), blob.hash, blob.size(), 0..blob.size(), None);
             while let Some(piece) = pieces.next().await {
                 std::hint::black_box(piece.unwrap());
             }
@@ -95,7 +95,7 @@ fn main() {
                 let request = read_request(&mut recv_request).await.unwrap();
                 respond(&request, &source, &mut send).await.unwrap();
             });
-            let mut pieces = fetch(recv, send_request, blob.hash, blob.size(), 0..blob.size());
+            let mut pieces = fetch(recv, send_request, blob.hash, blob.size(), 0..blob.size(), None);
             while let Some(piece) = pieces.next().await {
                 std::hint::black_box(piece.unwrap());
             }
@@ -112,7 +112,7 @@ fn main() {
                 respond(&request, &source, &mut send).await.unwrap();
             });
             let (send, recv) = getter.1.open_bi().await.unwrap();
-            let mut pieces = fetch(recv, send, blob.hash, blob.size(), 0..blob.size());
+            let mut pieces = fetch(recv, send, blob.hash, blob.size(), 0..blob.size(), None);
             while let Some(piece) = pieces.next().await {
                 std::hint::black_box(piece.unwrap());
             }

@@ -7,10 +7,8 @@
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
-#[doc(hidden)]
 pub mod blocks;
 pub mod bucket;
-#[doc(hidden)]
 pub mod chunks;
 pub mod fetch;
 pub mod hashing;

@@ -6,7 +6,6 @@
 //! before them are logged or stored.
 
 use std::fmt;
-use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 /// Folders that hold a table's commit log.
@@ -15,7 +14,7 @@ const LOG_FOLDERS: [&str; 3] = ["_delta_log", "_spark_metadata", ".hoodie"];
 /// The marker that says that its folder is complete. Unlike a commit, it is withdrawn while the folder is replaced.
 pub(super) const COMPLETION: &str = "_SUCCESS";
 
-type Matcher = Arc<dyn Fn(&str) -> bool + Send + Sync + RefUnwindSafe>;
+type Matcher = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// Which keys are commit markers. By default, none.
 #[derive(Clone, Default)]
@@ -34,7 +33,7 @@ impl CommitMarkers {
     }
 
     /// The keys that `matches` accepts.
-    pub fn matching(matches: impl Fn(&str) -> bool + Send + Sync + RefUnwindSafe + 'static) -> Self {
+    pub fn matching(matches: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(matches)))
     }
 

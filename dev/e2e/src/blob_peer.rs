@@ -15,7 +15,7 @@ use rhio_blobs::bucket::{Bucket, Condition, Content, Labels};
 use rhio_blobs::chunks;
 use rhio_blobs::hashing::Hasher;
 use rhio_blobs::outboard::OutboardStore;
-use rhio_blobs::serve::{BlobLocation, BlobRequest, read_request, respond};
+use rhio_blobs::serve::{BlobLocation, BlobRequest, Encoding, read_request, respond};
 use rhio_core::id::BlobHash;
 use rhio_core::log::body::Body;
 use rhio_core::log::catalog::progress::Progress;
@@ -166,7 +166,9 @@ impl Blob {
 
     async fn response(&self, request: &BlobRequest) -> Vec<u8> {
         let sent = Kept::default();
-        respond(request, &self.source, &mut sent.clone()).await.expect("an honest response");
+        respond(Encoding::Plain, request, &self.source, &mut sent.clone(), std::future::ready, |_| ())
+            .await
+            .expect("an honest response");
         std::mem::take(&mut sent.0.lock())
     }
 }

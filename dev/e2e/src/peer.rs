@@ -170,5 +170,5 @@ impl Log {
 
 /// A batch frame.
 pub fn batch(operation: &Operation, record: &SourceRecord) -> Bytes {
-    encode_batch(operation.raw(), std::iter::once(Ok(&record.record)))
+    encode_batch(operation.raw(), std::iter::once(Ok(&record.record)), None)
 }

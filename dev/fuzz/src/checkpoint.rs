@@ -77,7 +77,7 @@ impl Selector for Pin {
 pub fn run(input: &[u8]) {
     let state = State(Bytes::copy_from_slice(input));
     let empty = || TransferPlan::new(Deletes::Follow).with_prefix("a/").with_selector(Arc::new(Pin("a/b".into())));
-    let loading = pin!(CatalogReplica::load_with(&state, empty, 0));
+    let loading = pin!(CatalogReplica::load_in_memory(&state, empty, 0));
     let Poll::Ready(Ok(followed)) = loading.poll(&mut Context::from_waker(Waker::noop())) else {
         panic!("nothing here waits");
     };

@@ -3,8 +3,6 @@
 //! The node that publishes an object is its author. When rhio writes a replicated object, it stores [`Labels`] with it:
 //! the author's metadata and tags, and an [`Origin`] that distinguishes the object from one that an application wrote.
 
-#[deprecated(note = "a test helper that rhio no longer uses; implement `Bucket` for a wrapper of your own")]
-pub mod faulty;
 pub mod folder;
 pub mod s3;
 
@@ -561,13 +559,11 @@ pub trait Bucket: Send + Sync + fmt::Debug {
 
     /// Adopts an object that an application wrote and that equals the replicated one: stores these labels on this
     /// version, and flags it as adopted until it is written again.
-    #[doc(hidden)]
     async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
         self.copy((key, version), key, labels, &Condition::Is(version.clone())).await
     }
 
     /// Whether an object has the flag of [`Bucket::adopt`].
-    #[doc(hidden)]
     async fn is_adopted(&self, _: &ObjectKey) -> Result<bool, BucketError> {
         Ok(false)
     }
@@ -592,37 +588,16 @@ pub trait Bucket: Send + Sync + fmt::Debug {
 
     /// Whether the bucket was deleted and re-created since the last [`Bucket::record_generation`]. Always `false` if
     /// the storage cannot detect that.
-    #[allow(deprecated, reason = "an older implementation overrides only the former name")]
     async fn is_recreated(&self) -> bool {
-        self.is_anew().await
-    }
-
-    /// The former name of [`Bucket::is_recreated`].
-    #[deprecated(note = "use `Bucket::is_recreated`")]
-    async fn is_anew(&self) -> bool {
         false
     }
 
     /// Records the current generation, once the caller has handled a re-created bucket.
-    #[allow(deprecated, reason = "an older implementation overrides only the former name")]
-    async fn record_generation(&self) {
-        self.is_taken().await;
-    }
-
-    /// The former name of [`Bucket::record_generation`].
-    #[deprecated(note = "use `Bucket::record_generation`")]
-    async fn is_taken(&self) {}
+    async fn record_generation(&self) {}
 
     /// Whether an object's metadata survives an overwrite without metadata, so that it may describe other content. The
     /// bucket is probed once, in a folder of this key if necessary. The result is `true` while the probe fails.
-    #[allow(deprecated, reason = "an older implementation overrides only the former name")]
-    async fn keeps_stale_metadata(&self, key: &ObjectKey) -> Result<bool, BucketError> {
-        self.outlived_by_labels(key).await
-    }
-
-    /// The former name of [`Bucket::keeps_stale_metadata`].
-    #[deprecated(note = "use `Bucket::keeps_stale_metadata`")]
-    async fn outlived_by_labels(&self, _: &ObjectKey) -> Result<bool, BucketError> {
+    async fn keeps_stale_metadata(&self, _: &ObjectKey) -> Result<bool, BucketError> {
         Ok(false)
     }
 

@@ -100,18 +100,10 @@ pub type Fetch = Pin<Box<dyn Stream<Item = Result<Bytes, FetchError>> + Send>>;
 /// Every yielded byte is verified against the hash, even before an error. After the last one, the stream waits for the
 /// peer's end of stream to detect excess bytes; a caller that has the whole range need not wait. There is no timeout,
 /// so the caller must set one.
-pub fn fetch<R, W>(recv: R, send: W, hash: BlobHash, size: u64, range: Range<u64>) -> Fetch
-where
-    R: RecvStream + 'static,
-    W: SendStream + 'static,
-{
-    fetch_assembling(recv, send, hash, size, range, None)
-}
-
-/// Like [`fetch`], and adds the verified groups to `assembly` without hashing them again. It has all of them once the
-/// stream has ended or is dropped.
-#[doc(hidden)]
-pub fn fetch_assembling(
+///
+/// The verified groups are added to `assembly` without hashing them again. It has all of them once the stream has ended
+/// or is dropped.
+pub fn fetch(
     recv: impl RecvStream + 'static,
     send: impl SendStream + 'static,
     hash: BlobHash,
@@ -124,7 +116,6 @@ pub fn fetch_assembling(
 }
 
 /// The first half of [`fetch`], for a caller that reads frames of its own before the response.
-#[doc(hidden)]
 pub async fn request(
     send: impl SendStream,
     hash: BlobHash,
@@ -136,7 +127,6 @@ pub async fn request(
 }
 
 /// A request that has been sent.
-#[doc(hidden)]
 pub struct Requested {
     hash: BlobHash,
     size: u64,

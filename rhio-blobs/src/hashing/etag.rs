@@ -24,12 +24,6 @@ impl EtagVerifier {
     pub fn matches(self) -> bool {
         self.digest.finalize() == self.expected
     }
-
-    /// The former name of [`Self::matches`].
-    #[deprecated(note = "use `EtagVerifier::matches`")]
-    pub fn holds(self) -> bool {
-        self.matches()
-    }
 }
 
 /// Decodes an ETag that has the form of an MD5.

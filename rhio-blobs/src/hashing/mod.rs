@@ -16,12 +16,6 @@ pub(crate) mod tree;
 
 use tree::{ChainingValue, GROUP_CHUNKS};
 
-/// The former name of [`etag`].
-#[deprecated(note = "use `rhio_blobs::hashing::etag::EtagVerifier`")]
-pub mod named {
-    pub use super::etag::EtagVerifier as Named;
-}
-
 /// The bytes in one leaf of the hash tree, which is the smallest unit of verification.
 pub const GROUP: usize = 16 * 1024;
 

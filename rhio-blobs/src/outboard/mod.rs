@@ -11,7 +11,6 @@
 //!
 //! An [`Assembly`] builds an outboard from ranges of content that arrive in any order, as the parts of a download do.
 
-#[doc(hidden)]
 use eviction::{Quota, for_each_file};
 mod eviction;
 
@@ -86,13 +85,11 @@ impl OutboardStore {
     }
 
     /// The store's folder. Files in it that are not named like outboards or drafts are left alone.
-    #[doc(hidden)]
     pub fn dir(&self) -> &Path {
         &self.0.dir
     }
 
     /// Creates a temporary file in the store's folder. It has no name, so its space is freed when it is closed.
-    #[doc(hidden)]
     pub fn unnamed_file(&self) -> io::Result<File> {
         let (file, path) = self.0.create_draft()?;
         fs::remove_file(path)?;

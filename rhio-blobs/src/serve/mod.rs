@@ -37,7 +37,6 @@ mod reader;
 pub(crate) mod request;
 
 pub use iroh_blobs::util::SendStream;
-#[doc(hidden)]
 pub use local::LocalRead;
 use reader::RangeReader;
 pub use request::{BlobRequest, MAX_RANGES, MAX_REQUEST_LEN, RequestError, decode_request};
@@ -110,34 +109,7 @@ pub async fn read_request(recv: &mut impl RecvStream) -> Result<BlobRequest, Ser
     Ok(decode_request(&bytes)?)
 }
 
-/// Sends the response, and leaves the stream open: drop it to finish, or reset it with an error code after a failure.
-/// Everything sent before an error is verified. Memory is bounded by the read-ahead of eight chunks and one write, for
-/// any blob size, and a peer that does not read applies backpressure. Adjacent groups share one bucket read.
-///
-/// # Errors
-/// If the outboard, the bucket, the content or the stream fails, or a write blocks for ten minutes. The response is
-/// then incomplete.
-pub async fn respond<W: SendStream>(
-    request: &BlobRequest,
-    source: &BlobLocation,
-    send: &mut W,
-) -> Result<Sent, ServeError> {
-    respond_in_turn(request, source, send, std::future::ready).await
-}
-
-/// Like [`respond`], with pacing. Before each write, `pace` is called with the number of ready bytes. It waits for send
-/// capacity, and returns how many may be sent.
-pub async fn respond_in_turn<W: SendStream, T: Future<Output = usize> + Send>(
-    request: &BlobRequest,
-    source: &BlobLocation,
-    send: &mut W,
-    pace: impl Fn(usize) -> T + Send + Sync,
-) -> Result<Sent, ServeError> {
-    respond_as(Encoding::Plain, request, source, send, pace).await
-}
-
 /// How a response is sent.
-#[doc(hidden)]
 #[derive(Clone, Copy)]
 pub enum Encoding<'a> {
     /// As iroh-blobs sends it.
@@ -146,21 +118,18 @@ pub enum Encoding<'a> {
     Chunks(&'a (dyn Fn() -> Option<Effort> + Sync)),
 }
 
-/// Like [`respond_in_turn`], optionally compressed. `pace` and [`Sent::total`] count encoded bytes.
-#[doc(hidden)]
-pub async fn respond_as<W: SendStream, T: Future<Output = usize> + Send>(
-    encoding: Encoding<'_>,
-    request: &BlobRequest,
-    source: &BlobLocation,
-    send: &mut W,
-    pace: impl Fn(usize) -> T + Send + Sync,
-) -> Result<Sent, ServeError> {
-    respond_with_progress(encoding, request, source, send, pace, |_| ()).await
-}
-
-/// Like [`respond_as`]. After each write, `progress` is called with the bytes of content in it.
-#[doc(hidden)]
-pub async fn respond_with_progress<W: SendStream, T: Future<Output = usize> + Send>(
+/// Sends the response, and leaves the stream open: drop it to finish, or reset it with an error code after a failure.
+/// Everything sent before an error is verified. Memory is bounded by the read-ahead of eight chunks and one write, for
+/// any blob size, and a peer that does not read applies backpressure. Adjacent groups share one bucket read.
+///
+/// Before each write, `pace` is called with the number of ready bytes. It waits for send capacity, and returns how many
+/// may be sent. It and [`Sent::total`] count encoded bytes. After each write, `progress` is called with the bytes of
+/// content in it.
+///
+/// # Errors
+/// If the outboard, the bucket, the content or the stream fails, or a write blocks for ten minutes. The response is
+/// then incomplete.
+pub async fn respond<W: SendStream, T: Future<Output = usize> + Send>(
     encoding: Encoding<'_>,
     request: &BlobRequest,
     source: &BlobLocation,

@@ -133,25 +133,6 @@ impl Stamp {
         Self { author: author.to_string(), operation: operation.mark(), incarnation, rollups: Vec::new() }
     }
 
-    /// Appends the block that a record gets at the destination.
-    pub fn put(&self, out: &mut Vec<u8>, block: &[u8], index: usize, position: Position, lifetimes: TtlPolicy) {
-        self.put_conditional(out, block, index, position, lifetimes, None);
-    }
-
-    /// Like [`put`](Self::put). With `last`, the server stores the record only if its subject's last message has that
-    /// sequence; 0 requires an empty subject.
-    pub fn put_conditional(
-        &self,
-        out: &mut Vec<u8>,
-        block: &[u8],
-        index: usize,
-        position: Position,
-        lifetimes: TtlPolicy,
-        last: Option<LocalSeq>,
-    ) {
-        self.rewrite(out, block, index, position, lifetimes, last.map(Condition::LastOfSubject));
-    }
-
     fn put_condition(&self, out: &mut Vec<u8>, condition: Condition<'_>, position: Position) {
         let name = match condition {
             Condition::LastOfSubject(_) => EXPECTED,
@@ -175,7 +156,8 @@ impl Stamp {
         out.extend_from_slice(CRLF);
     }
 
-    fn rewrite(
+    /// Appends the block that a record gets at the destination.
+    pub fn put(
         &self,
         out: &mut Vec<u8>,
         block: &[u8],
@@ -245,21 +227,6 @@ impl Stamp {
         let mut stored = Vec::with_capacity(MAX_HEADERS_LEN);
         self.put(&mut stored, block, index, position, lifetimes);
         stored.len() <= MAX_HEADERS_LEN
-    }
-}
-
-impl Stamp {
-    /// Like [`put`](Self::put), with any condition.
-    pub fn put_if(
-        &self,
-        out: &mut Vec<u8>,
-        block: &[u8],
-        index: usize,
-        position: Position,
-        lifetimes: TtlPolicy,
-        condition: Option<Condition<'_>>,
-    ) {
-        self.rewrite(out, block, index, position, lifetimes, condition);
     }
 
     /// Keeps `Nats-Rollup: sub` on the records at `indexes`, so that the destination applies it. Their subjects must
@@ -452,7 +419,7 @@ mod tests {
 
     fn rewritten(block: &[u8], lifetimes: TtlPolicy) -> Vec<u8> {
         let mut out = Vec::new();
-        stamp().put(&mut out, block, 3, POSITION, lifetimes);
+        stamp().put(&mut out, block, 3, POSITION, lifetimes, None);
         out
     }
 
@@ -485,7 +452,7 @@ mod tests {
         let position = Position { seq: SourceSeq(99_999_999_999), time: 9_999_999_999_999_999_999 };
         let mut out = Vec::new();
         let block = b"NATS/1.0\r\nA: 1\r\n\r\n";
-        stamp().put(&mut out, block, 1023, position, TtlPolicy::None);
+        stamp().put(&mut out, block, 1023, position, TtlPolicy::None, None);
         assert!(out.len() <= block.len() + 190, "{} bytes are added", out.len() - block.len());
     }
 
@@ -495,7 +462,7 @@ mod tests {
             [&b"NATS/1.0\r\nNats-Expected-Last-Subject-Sequence: 3\r\nA: 1\r\n\r\n"[..], b"", b"odd", b"odd\r\n"]
         {
             let mut out = Vec::new();
-            stamp().put_conditional(&mut out, block, 3, POSITION, TtlPolicy::None, Some(LocalSeq(17)));
+            stamp().put(&mut out, block, 3, POSITION, TtlPolicy::None, Some(Condition::LastOfSubject(LocalSeq(17))));
             let text = String::from_utf8_lossy(&out);
             assert_eq!(text.matches("\r\nNats-Expected-Last-Subject-Sequence: 17\r\n").count(), 1, "{text}");
             assert_eq!(text.matches("\r\nNats-").count(), 1, "{text}");
@@ -650,7 +617,7 @@ mod tests {
         fn any_block_round_trips_with_a_condition(block in blocks()) {
             for condition in [Condition::LastOfStream(LocalSeq(7)), Condition::Unique(b"s.x")] {
                 let mut stored = Vec::new();
-                stamp().rewrite(&mut stored, &block, 3, POSITION, TtlPolicy::None, Some(condition));
+                stamp().put(&mut stored, &block, 3, POSITION, TtlPolicy::None, Some(condition));
                 prop_assert_eq!(&restore(&stored).unwrap().0, &block);
             }
         }

@@ -95,7 +95,7 @@ fn replicated_message_still_verifies() {
     let block = format!("NATS/1.0\r\nUnit: kWh\r\nNats-Msg-Id: 7\r\n{HEADER}: {}\r\n\r\n", signature.value);
     let stamp = headers::Stamp::new(key(9).verifying_key().into(), "0123456789abcdef", signature.head.hash);
     let mut replicated = Vec::new();
-    stamp.put(&mut replicated, block.as_bytes(), 3, Default::default(), headers::TtlPolicy::None);
+    stamp.put(&mut replicated, block.as_bytes(), 3, Default::default(), headers::TtlPolicy::None, None);
     assert_eq!(verify_block(b"a.b", &replicated, b"5").unwrap().unwrap().head, signature.head);
 }
 

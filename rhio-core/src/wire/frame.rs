@@ -186,13 +186,8 @@ impl FrameHeader {
     }
 }
 
-/// Encodes a batch frame. A slot is a record, or the reason why there is none.
-pub fn encode_batch<'a>(operation: &Bytes, slots: impl Iterator<Item = SlotRef<'a>> + Clone) -> Bytes {
-    encode_batch_with(operation, slots, None)
-}
-
-/// Like [`encode_batch`], with the author's signed omission.
-pub fn encode_batch_with<'a>(
+/// Encodes a batch frame. A slot is a record, or the reason why there is none. `omission` is the author's signed one.
+pub fn encode_batch<'a>(
     operation: &Bytes,
     slots: impl Iterator<Item = SlotRef<'a>> + Clone,
     omission: Option<&Bytes>,
@@ -200,7 +195,7 @@ pub fn encode_batch_with<'a>(
     encode_batch_without_large(operation, slots, omission, usize::MAX).0
 }
 
-/// Like [`encode_batch_with`], but the frame is the concatenation of the chunks. A large record is not copied.
+/// Like [`encode_batch`], but the frame is the concatenation of the chunks. A large record is not copied.
 pub fn encode_batch_chunks<'a>(
     operation: &Bytes,
     slots: impl Iterator<Item = SlotRef<'a>> + Clone,
@@ -271,7 +266,7 @@ impl Frame {
             Self::Pull(pull) => framed(FrameKind::Pull, |out| pull.put(out)),
             Self::Batch(batch) => {
                 let slots = batch.slots.iter().map(super::batch::Slot::as_ref);
-                encode_batch_with(&batch.operation, slots, batch.omission.as_ref())
+                encode_batch(&batch.operation, slots, batch.omission.as_ref())
             }
             Self::Pruned { first } => framed(FrameKind::Pruned, |out| out.put_u64(first.0)),
             Self::Applied(head) => framed(FrameKind::Applied, |out| head.put(out)),

@@ -91,7 +91,7 @@ mod tests {
         let stamp = Stamp::new(author, "00", OpHash::from_bytes([0; 32]));
         for source in [Vec::new(), headers::block([("Nats-Msg-Id", "1"), ("Nats-Msg-Size", "9")])] {
             let mut copy = Vec::new();
-            stamp.put(&mut copy, &source, 0, Position::default(), TtlPolicy::None);
+            stamp.put(&mut copy, &source, 0, Position::default(), TtlPolicy::None, None);
             assert_eq!(DEEP.of(b"s", &copy, Some(b"abc")), DEEP.of(b"s", &source, Some(b"abc")));
             for block in [&source, &copy] {
                 let delivered = [block.strip_suffix(CRLF).unwrap_or(b"NATS/1.0\r\n"), SIZE, b"3\r\n\r\n"].concat();

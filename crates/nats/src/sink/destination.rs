@@ -140,7 +140,7 @@ impl Destination {
 
     /// Appends a record's headers, with those that rhio adds, to `block`.
     pub fn put_headers(&self, block: &mut Vec<u8>, stamp: &Stamp, record: &Outgoing, condition: Option<Condition<'_>>) {
-        stamp.put_if(block, &record.parts.headers, record.index, record.position, self.ttl_policy(), condition);
+        stamp.put(block, &record.parts.headers, record.index, record.position, self.ttl_policy(), condition);
     }
 
     /// The length of that header block. Allocates.

@@ -1,12 +1,11 @@
 //! Shares one store among the tables and sets of an inventory or a plan, and keeps its first error.
 
-#![expect(clippy::disallowed_types, reason = "the released types that hold an index are `RefUnwindSafe`")]
-
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -109,8 +108,8 @@ impl Index {
     }
 
     fn lock(&self) -> MutexGuard<'_, Box<dyn Store>> {
-        let lock = || self.0.store.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut store = self.0.store.try_lock().ok();
+        let lock = || self.0.store.lock();
+        let mut store = self.0.store.try_lock();
         if store.is_none() {
             (self.0.run_blocking)(&mut || store = Some(lock()));
         }

@@ -114,11 +114,3 @@ fn a_memory_store_accounts_for_its_bytes() {
     assert!(keys.iter().all(|key| store.remove(1, key).unwrap()));
     assert_eq!(store.allocated_bytes(), 0);
 }
-
-#[test]
-fn released_types_keep_their_auto_traits() {
-    fn check<T: Send + Sync + Unpin + std::panic::UnwindSafe + std::panic::RefUnwindSafe>(_: T) {}
-    check(crate::publisher::inventory::Inventory::new());
-    check(crate::publisher::scan::ScanScheduler::default());
-    check(crate::subscriber::transfer_plan::TransferPlan::default());
-}

@@ -3,7 +3,7 @@
 //! The newest catalog continues if its end is known for certain. Otherwise a new epoch starts with a full snapshot.
 //! Older epochs are replayed in either case, so that unchanged objects need not be hashed again.
 
-pub use indexed::{follow, resume_indexed};
+pub use indexed::{follow, resume};
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::chain::Chain;
 use rhio_core::log::descriptor::LogDescriptor;
@@ -58,7 +58,7 @@ pub struct CatalogEnd {
     pub complete: bool,
 }
 
-/// The parameters of [`resume`].
+/// The parameters of [`resume_in_memory`].
 #[derive(Clone, Copy, Debug)]
 pub struct WantedCatalog<'a> {
     /// The author.
@@ -93,11 +93,11 @@ pub struct Resumed {
 ///
 /// # Errors
 /// If the state stream cannot be accessed.
-pub async fn resume<C: Catalogs>(catalogs: &C, wanted: WantedCatalog<'_>) -> Result<Resumed, C::Error> {
+pub async fn resume_in_memory<C: Catalogs>(catalogs: &C, wanted: WantedCatalog<'_>) -> Result<Resumed, C::Error> {
     resume_from(catalogs, &InMemory, None, wanted).await
 }
 
-/// Like [`resume`], without replaying the catalog that is `saved`.
+/// Like [`resume_in_memory`], without replaying the catalog that is `saved`.
 async fn resume_from<C: Catalogs>(
     catalogs: &C,
     indexes: &impl IndexSource<C::Error>,

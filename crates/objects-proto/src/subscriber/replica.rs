@@ -154,18 +154,12 @@ impl<N> CatalogReplica<N> {
     /// Loads the stored copies and checkpoints. A copy with a broken chain, as after a partial purge, is discarded: it
     /// is fetched again and its objects are rechecked.
     ///
-    /// # Errors
-    /// When the stored state cannot be read.
-    pub async fn load<C: CatalogCopies<Note = N>>(copies: &C, deletes: Deletes, now_ms: u64) -> Result<Self, C::Error> {
-        Self::load_with(copies, || TransferPlan::new(deletes), now_ms).await
-    }
-
-    /// Like [`load`](Self::load), starting from the plan that `empty` returns. If its prefix has changed, the newly
+    /// It starts from the plan that `empty` returns, and uses no saved index. If the plan's prefix has changed, the newly
     /// wanted objects are pending, and the others keep their state.
     ///
     /// # Errors
     /// When the stored state cannot be read.
-    pub async fn load_with<C: CatalogCopies<Note = N>>(
+    pub async fn load_in_memory<C: CatalogCopies<Note = N>>(
         copies: &C,
         empty: impl Fn() -> TransferPlan,
         now_ms: u64,

@@ -139,11 +139,6 @@ impl Bucket for FencedBucket {
         self.inner.generation().await
     }
 
-    /// The deprecated name of `is_recreated`.
-    async fn is_anew(&self) -> bool {
-        self.is_recreated().await
-    }
-
     async fn is_recreated(&self) -> bool {
         self.inner.is_recreated().await
     }
@@ -240,11 +235,6 @@ impl Bucket for FencedBucket {
         }
     }
 
-    /// The deprecated name of `record_generation`, which stores the id by which a re-created bucket is detected.
-    async fn is_taken(&self) {
-        self.record_generation().await;
-    }
-
     async fn record_generation(&self) {
         if self.lease.is_held() {
             self.inner.record_generation().await;
@@ -252,10 +242,6 @@ impl Bucket for FencedBucket {
     }
 
     // These checks of the server's behavior may write probe objects, so they need the lease too.
-    async fn outlived_by_labels(&self, key: &ObjectKey) -> Result<bool, BucketError> {
-        self.keeps_stale_metadata(key).await
-    }
-
     async fn keeps_stale_metadata(&self, key: &ObjectKey) -> Result<bool, BucketError> {
         self.as_leader(self.inner.keeps_stale_metadata(key)).await
     }

@@ -255,7 +255,7 @@ async fn respond(
     let sent = tokio::select! {
         biased;
         () = access_revoked(cx, &peer, &location) => return Err(BlobError::NotFound),
-        sent = serve::respond_with_progress(encoding, request, &source, send, pace, on_sent) => sent,
+        sent = serve::respond(encoding, request, &source, send, pace, on_sent) => sent,
     };
     let sent = match sent {
         Ok(sent) => sent,

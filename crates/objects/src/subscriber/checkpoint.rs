@@ -123,7 +123,7 @@ impl<'a> StoredCatalogs<'a> {
         let subscription = self.subscription;
         debug!(parent: subscription.status.span(), "loading the stored catalog");
         let _loading = self.index.begin_load()?;
-        let mut catalog = poll_blocking(LocalCatalog::load_indexed(self, || subscription.plan(), now_millis())).await?;
+        let mut catalog = poll_blocking(LocalCatalog::load(self, || subscription.plan(), now_millis())).await?;
         blocking(|| catalog.save());
         check_index(&catalog.plan)?;
         Ok(catalog)

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use rhio_blobs::chunks::{ChunkReader, RecvStream};
-use rhio_blobs::fetch::{Fetch, fetch_assembling};
+use rhio_blobs::fetch::{Fetch, fetch};
 use rhio_blobs::outboard::Assembly;
 use rhio_blobs::serve::SendStream;
 use rhio_core::id::BlobHash;
@@ -63,7 +63,7 @@ pub async fn fetch_range(
     assembly: Option<Arc<Assembly>>,
 ) -> Result<Fetch, TransferError> {
     let (send, response) = open(connection, priority).await?;
-    Ok(fetch_assembling(response.into_body()?, send, hash, size, range, assembly))
+    Ok(fetch(response.into_body()?, send, hash, size, range, assembly))
 }
 
 /// The timeout for a response about content. When it expires, the request fails with [`TransferError::Stalled`].

@@ -196,7 +196,7 @@ pub fn stored_message(message: Message) -> StoredMessage {
         let (incarnation, position) = headers::read_source(source.as_bytes()).expect("a header of ours");
         let author = author.parse().expect("a key");
         let stamp = Stamp::new(author, &String::from_utf8_lossy(incarnation), OpHash::from_bytes([0; 32]));
-        stamp.put(&mut block, b"", 0, position, TtlPolicy::None);
+        stamp.put(&mut block, b"", 0, position, TtlPolicy::None, None);
     }
     let Message { seq, time, subject, payload, .. } = message;
     StoredMessage { local: LocalSeq(seq), time, subject: subject.to_string().into(), headers: block.into(), payload }

@@ -14,8 +14,6 @@ use super::read::{etag, fingerprint};
 #[derive(Debug, Default)]
 pub(super) struct RemovedLinks(Mutex<HashMap<String, Metadata>>);
 
-impl std::panic::RefUnwindSafe for RemovedLinks {}
-
 impl RemovedLinks {
     /// A file's metadata, without the effect of [`unlink`](Self::unlink).
     pub fn stat(&self, path: &Path) -> io::Result<Metadata> {

@@ -16,11 +16,9 @@
 mod aside;
 mod links;
 mod list;
-#[doc(hidden)]
 pub mod mounts;
 mod names;
 mod read;
-#[doc(hidden)]
 pub mod root;
 mod sidecar;
 mod state;
@@ -49,7 +47,6 @@ use super::{
 use links::RemovedLinks;
 use list::SuspendedWalks;
 pub use read::mtime;
-#[doc(hidden)]
 pub use volumes::Volumes;
 
 /// The minimum size of a part of a multipart upload. Each part costs an fsync, so tiny ones would be slow.
@@ -74,9 +71,6 @@ struct Root {
     install_lock: Mutex<()>,
     walks: Mutex<SuspendedWalks>,
 }
-
-// Published versions of `FolderRoot` and `FolderBucket` are unwind safe. The mutexes must not break that API.
-impl std::panic::RefUnwindSafe for Root {}
 
 impl FolderRoot {
     /// Opens a folder and removes abandoned temporary files. The folder may be missing or read-only, which later
@@ -264,7 +258,6 @@ impl FolderBucket {
     }
 
     /// Identifies the bucket's folder and the drives that are mounted below it; with `key`, only those on the way to it.
-    #[doc(hidden)]
     pub async fn volumes(&self, key: Option<&ObjectKey>) -> Result<Volumes, BucketError> {
         let key = key.cloned();
         self.run_blocking(move |dir| {
@@ -327,19 +320,9 @@ impl Bucket for FolderBucket {
         self.run_blocking(|dir| Ok(dir.created_at())).await.ok().flatten()
     }
 
-    // The deprecated name of `is_recreated`.
-    async fn is_anew(&self) -> bool {
-        self.is_recreated().await
-    }
-
     /// Whether the bucket was deleted and created again since the last `record_generation`.
     async fn is_recreated(&self) -> bool {
         self.run_blocking(|dir| Ok(dir.is_recreated())).await.unwrap_or(false)
-    }
-
-    // The deprecated name of `record_generation`.
-    async fn is_taken(&self) {
-        self.record_generation().await;
     }
 
     /// Stores the folder's creation time, once the caller has handled a re-created bucket.

@@ -22,9 +22,7 @@ mod buckets;
 mod client;
 mod config;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
-#[doc(hidden)]
 pub mod gateway;
 mod guard;
 mod list;
@@ -313,11 +311,6 @@ impl Bucket for S3Bucket {
     /// Whether a listing has exactly this key. If only a HEAD finds it, the server has mapped it to another key.
     async fn is_listed(&self, key: &ObjectKey) -> Result<bool, BucketError> {
         Ok(lookup::find_entry(&self.client, key).await?.is_some())
-    }
-
-    // The deprecated name of `keeps_stale_metadata`.
-    async fn outlived_by_labels(&self, key: &ObjectKey) -> Result<bool, BucketError> {
-        self.keeps_stale_metadata(key).await
     }
 
     /// Whether the server keeps an object's old metadata after an overwrite that has none.

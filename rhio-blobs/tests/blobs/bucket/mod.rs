@@ -5,7 +5,6 @@ mod buckets;
 mod conditions;
 mod credentials;
 mod fake;
-mod faulty;
 mod folder;
 mod keys;
 mod multipart;

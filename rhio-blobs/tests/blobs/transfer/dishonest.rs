@@ -8,13 +8,13 @@ use futures_util::StreamExt;
 use proptest::prelude::*;
 use rhio_blobs::fetch::{FetchError, fetch};
 use rhio_blobs::hashing::GROUP;
-use rhio_blobs::serve::{BlobRequest, decode_request, respond};
+use rhio_blobs::serve::{BlobRequest, decode_request};
 
-use crate::transfer::support::{Blob, RecordingStream, content};
+use crate::transfer::support::{Blob, RecordingStream, content, respond};
 
 /// Feeds a response to the getter. Returns the verified bytes and the error, if any.
 async fn get(blob: &Blob, size: u64, range: Range<u64>, response: Bytes) -> (Vec<u8>, Option<FetchError>) {
-    let mut stream = fetch(response, RecordingStream::default(), blob.hash, size, range);
+    let mut stream = fetch(response, RecordingStream::default(), blob.hash, size, range, None);
     let mut bytes = Vec::new();
     while let Some(piece) = stream.next().await {
         match piece {
@@ -31,7 +31,7 @@ async fn get(blob: &Blob, size: u64, range: Range<u64>, response: Bytes) -> (Vec
 /// The correct response to the getter's request for a range.
 async fn response(blob: &Blob, range: Range<u64>) -> Vec<u8> {
     let (request, sent) = (RecordingStream::default(), RecordingStream::default());
-    let mut stream = fetch(Bytes::new(), request.clone(), blob.hash, blob.size(), range);
+    let mut stream = fetch(Bytes::new(), request.clone(), blob.hash, blob.size(), range, None);
     assert!(stream.next().await.unwrap().is_err());
     let request = decode_request(&request.take()).unwrap();
     respond(&request, &blob.source, &mut sent.clone()).await.unwrap();

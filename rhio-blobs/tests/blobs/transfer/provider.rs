@@ -10,10 +10,10 @@ use iroh_blobs::protocol::ChunkRangesExt;
 use proptest::prelude::*;
 use rhio_blobs::bucket::{BucketError, Etag};
 use rhio_blobs::hashing::GROUP;
-use rhio_blobs::serve::{BlobRequest, RequestError, Sent, ServeError, read_request, respond};
+use rhio_blobs::serve::{BlobRequest, RequestError, Sent, ServeError, read_request};
 use rhio_core::id::BlobHash;
 
-use crate::transfer::support::{Blob, MemoryBucket, PIECE_LEN, RecordingStream, content, pipe};
+use crate::transfer::support::{Blob, MemoryBucket, PIECE_LEN, RecordingStream, content, pipe, respond};
 
 async fn response(blob: &Blob, ranges: &ChunkRanges) -> (Result<Sent, ServeError>, Vec<u8>) {
     let request = BlobRequest { hash: blob.hash, ranges: ranges.clone() };

@@ -8,9 +8,9 @@ use iroh::endpoint::{Connection, RecvStream, SendStream, VarInt};
 use iroh::{Endpoint, RelayMode};
 use rhio_blobs::fetch::{Fetch, FetchError, fetch};
 use rhio_blobs::hashing::GROUP;
-use rhio_blobs::serve::{ServeError, read_request, respond};
+use rhio_blobs::serve::{ServeError, read_request};
 
-use crate::transfer::support::{Blob, MemoryBucket, content};
+use crate::transfer::support::{Blob, MemoryBucket, content, respond};
 
 const ALPN: &[u8] = b"rhio-test/blobs";
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -40,7 +40,7 @@ async fn connect() -> Pair {
 /// Opens a stream for a fetch.
 async fn open(pair: &Pair, blob: &Blob) -> Fetch {
     let (send, recv) = pair.getter.open_bi().await.unwrap();
-    fetch(recv, send, blob.hash, blob.size(), 0..blob.size())
+    fetch(recv, send, blob.hash, blob.size(), 0..blob.size(), None)
 }
 
 async fn accept(pair: &Pair) -> (SendStream, RecvStream) {
@@ -170,7 +170,7 @@ async fn a_fetch_dropped_before_its_request_resets_the_stream() {
     send.write_all(b"x").await.unwrap();
     let (_send, mut incoming) = accept(&pair).await;
     incoming.read_exact(&mut [0]).await.unwrap();
-    drop(fetch(recv, send, blob.hash, blob.size(), 0..blob.size()));
+    drop(fetch(recv, send, blob.hash, blob.size(), 0..blob.size(), None));
     let request = tokio::time::timeout(DEADLINE, read_request(&mut incoming)).await.unwrap();
     assert!(matches!(request, Err(ServeError::Receive(_))), "{request:?}");
 }

@@ -9,13 +9,13 @@ use futures_util::StreamExt;
 use iroh_blobs::get::StreamPair;
 use iroh_blobs::get::fsm::{AtConnected, BlobContentNext, ConnectedNext, EndBlobNext, RequestCounters};
 use iroh_blobs::protocol::{ChunkRanges, ChunkRangesExt, GetRequest};
-use rhio_blobs::fetch::{FetchError, fetch, fetch_assembling};
+use rhio_blobs::fetch::{FetchError, fetch};
 use rhio_blobs::hashing::{GROUP, MAX_SIZE};
 use rhio_blobs::outboard::{Assembly, OutboardStore};
-use rhio_blobs::serve::{SendStream, read_request, respond};
+use rhio_blobs::serve::{SendStream, read_request};
 use rhio_core::id::BlobHash;
 
-use crate::transfer::support::{Blob, RecordingStream, content, pipe};
+use crate::transfer::support::{Blob, RecordingStream, content, pipe, respond};
 
 /// Fetches a range from a provider, and returns the pieces.
 async fn transfer(blob: &Blob, range: Range<u64>) -> Vec<Bytes> {
@@ -29,7 +29,7 @@ async fn transfer(blob: &Blob, range: Range<u64>) -> Vec<Bytes> {
         drop(send);
     };
     let getter = async {
-        let pieces = fetch(recv, send_request, blob.hash, blob.size(), range.clone());
+        let pieces = fetch(recv, send_request, blob.hash, blob.size(), range.clone(), None);
         pieces.map(|piece| piece.unwrap()).collect::<Vec<_>>().await
     };
     tokio::join!(provider, getter).1
@@ -86,7 +86,7 @@ async fn fetched_ranges_assemble_the_outboard_even_if_a_response_is_truncated() 
             send.send(&response).await.unwrap();
             drop(send);
         };
-        let pieces = fetch_assembling(recv, send_request, blob.hash, blob.size(), range, Some(Arc::clone(&assembly)));
+        let pieces = fetch(recv, send_request, blob.hash, blob.size(), range, Some(Arc::clone(&assembly)));
         let getter = pieces.fold(0, async |len, piece| len + piece.map_or(0, |piece| piece.len() as u64));
         tokio::join!(provider, getter).1
     };
@@ -161,7 +161,8 @@ async fn invalid_ranges_are_refused_before_anything_is_sent() {
     ];
     for (size, range) in cases {
         let recorded = RecordingStream::default();
-        let mut stream = fetch(Bytes::new(), recorded.clone(), BlobHash::from_bytes([1; 32]), size, range.clone());
+        let mut stream =
+            fetch(Bytes::new(), recorded.clone(), BlobHash::from_bytes([1; 32]), size, range.clone(), None);
         let expected = FetchError::Range { start: range.start, end: range.end, size };
         assert_eq!(stream.next().await, Some(Err(expected)));
         assert_eq!(stream.next().await, None);

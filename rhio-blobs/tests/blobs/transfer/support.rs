@@ -21,10 +21,19 @@ use rhio_blobs::bucket::{
 };
 use rhio_blobs::hashing::Hasher;
 use rhio_blobs::outboard::OutboardStore;
-use rhio_blobs::serve::BlobLocation;
+use rhio_blobs::serve::{self, BlobLocation, BlobRequest, Encoding, Sent, ServeError};
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
+
+/// Responds without compression or pacing.
+pub async fn respond(
+    request: &BlobRequest,
+    source: &BlobLocation,
+    send: &mut impl SendStream,
+) -> Result<Sent, ServeError> {
+    serve::respond(Encoding::Plain, request, source, send, std::future::ready, |_| ()).await
+}
 
 /// The size of the bucket's reads. It is not a multiple of a group, so that reads straddle groups.
 pub const PIECE_LEN: usize = 50_000;

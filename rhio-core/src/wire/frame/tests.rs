@@ -157,7 +157,7 @@ fn chunks_concatenate_to_the_frame_and_share_large_records() {
         for len in 0..=slots.len() {
             let slots = slots[..len].iter().copied();
             let chunks = encode_batch_chunks(&operation, slots.clone(), omission);
-            assert_eq!(chunks.concat(), encode_batch_with(&operation, slots.clone(), omission));
+            assert_eq!(chunks.concat(), encode_batch(&operation, slots.clone(), omission));
             let shared = chunks.iter().filter(|chunk| chunk.as_ptr() == large.as_bytes().as_ptr()).count();
             assert_eq!(shared, slots.filter(|slot| *slot == Ok(&large)).count());
         }

@@ -212,7 +212,7 @@ impl Site {
         let stamp = Stamp::new(log.author, &log.incarnation(), OpHash::from_bytes([0; 32]));
         for seq in seqs {
             let mut headers = Vec::new();
-            stamp.put(&mut headers, b"", 0, at(seq), TtlPolicy::None);
+            stamp.put(&mut headers, b"", 0, at(seq), TtlPolicy::None, None);
             self.append(StoredMessage { headers: headers.into(), ..source_message(seq) });
         }
     }

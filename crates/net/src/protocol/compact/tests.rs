@@ -6,7 +6,7 @@ use rhio_core::log::manifest::{Losses, Manifest, ManifestEntry};
 use rhio_core::log::operation::Head;
 use rhio_core::log::record::{CanonicalRecord, Position};
 use rhio_core::log::tail::Tail;
-use rhio_core::wire::{Absent, encode_batch, encode_batch_with};
+use rhio_core::wire::{Absent, encode_batch};
 
 use super::*;
 use crate::protocol::resume;
@@ -36,7 +36,7 @@ impl Log {
     fn frame(&mut self, payload: &[u8]) -> Bytes {
         let records = [CanonicalRecord::encode("meters.m-17", b"", payload).unwrap()];
         let operation = self.sign(&records, Losses::default(), || (1, 10_000_000));
-        encode_batch(operation.raw(), records.iter().map(Ok))
+        encode_batch(operation.raw(), records.iter().map(Ok), None)
     }
 }
 
@@ -89,7 +89,7 @@ fn every_stream_of_batches_is_rebuilt_exactly() {
                 2 => slots.clear(),
                 _ => {}
             }
-            let plain = encode_batch_with(operation.raw(), slots.into_iter(), omission.as_ref());
+            let plain = encode_batch(operation.raw(), slots.into_iter(), omission.as_ref());
             let effort = if random.bool() { Effort::Little } else { Effort::Much };
             let compact = encoder.encode(&plain, effort).unwrap();
             let Decoded { batch, elided, compressed } = decode(&mut decoder, &compact).unwrap();

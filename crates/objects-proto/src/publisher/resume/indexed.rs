@@ -12,7 +12,7 @@ use crate::publisher::inventory::Inventory;
 ///
 /// # Errors
 /// If the state stream cannot be accessed, or a new index fails.
-pub async fn resume_indexed<C>(catalogs: &C, wanted: WantedCatalog<'_>) -> Result<Resumed, C::Error>
+pub async fn resume<C>(catalogs: &C, wanted: WantedCatalog<'_>) -> Result<Resumed, C::Error>
 where
     C: Catalogs + IndexedLogs<<C as Catalogs>::Commits, <C as Catalogs>::Error>,
 {

@@ -43,7 +43,7 @@ impl Node {
 
     fn resume(&self, doubted: bool) -> Resumed {
         let wanted = WantedCatalog { author: author(), bucket: "b", doubted, now: 5 };
-        match pin!(resume(self, wanted)).poll(&mut Context::from_waker(Waker::noop())) {
+        match pin!(resume_in_memory(self, wanted)).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Ok(found)) => found,
             Poll::Pending => panic!("the fake never blocks"),
         }

@@ -39,11 +39,11 @@ impl CatalogCopy {
 }
 
 impl<N> CatalogReplica<N> {
-    /// Like [`load_with`](Self::load_with), with the entry's index. One that is lost, stale or damaged is rebuilt.
+    /// Like [`load_in_memory`](Self::load_in_memory), with the entry's index. One that is lost, stale or damaged is rebuilt.
     ///
     /// # Errors
     /// When the stored state cannot be read, or a new index fails.
-    pub async fn load_indexed<C>(copies: &C, empty: impl Fn() -> TransferPlan, now_ms: u64) -> Result<Self, C::Error>
+    pub async fn load<C>(copies: &C, empty: impl Fn() -> TransferPlan, now_ms: u64) -> Result<Self, C::Error>
     where
         C: CatalogCopies<Note = N> + IndexedLogs<<C as CatalogCopies>::Commits, <C as CatalogCopies>::Error>,
     {

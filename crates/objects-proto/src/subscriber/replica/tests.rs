@@ -96,7 +96,7 @@ fn block_on<T>(future: impl Future<Output = Result<T, OperationError>>) -> T {
 }
 
 fn load(node: &Node) -> CatalogReplica<u32> {
-    block_on(CatalogReplica::load(node, Deletes::Follow, 0))
+    block_on(CatalogReplica::load_in_memory(node, || TransferPlan::new(Deletes::Follow), 0))
 }
 
 /// Appends the buffered operations to the fake state stream.
@@ -250,7 +250,7 @@ fn a_changed_prefix_makes_only_the_newly_wanted_objects_pending() {
     let (state, operations) = signed(1, &[&entries, &[CatalogEntry::Complete]]);
     let node = Node::default();
     let load = |prefix| {
-        block_on(CatalogReplica::load_with(&node, || TransferPlan::new(Deletes::Follow).with_prefix(prefix), 0))
+        block_on(CatalogReplica::load_in_memory(&node, || TransferPlan::new(Deletes::Follow).with_prefix(prefix), 0))
     };
     let mut replica = load("a/");
     block_on(replica.on_log_state(&node, Some(state), false));

@@ -7,7 +7,6 @@
 //! A replay without the older epoch then knows that the copy exists, but not its version.
 
 use std::fmt::Debug;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -103,10 +102,6 @@ pub(super) struct Selection {
     /// During a replay: the checkpoint's `stored`, and its selector if that is another one.
     restored: (Progress, Option<Arc<dyn Selector>>),
 }
-
-// `TransferPlan` was released with these auto traits, which `dyn Selector` lacks. A selector is never modified.
-impl UnwindSafe for Selection {}
-impl RefUnwindSafe for Selection {}
 
 impl Selection {
     pub fn new(index: &Index) -> Self {

@@ -9,7 +9,7 @@ use rhio_core::log::writer::Writer;
 use rhio_core::object::ObjectKey;
 use rhio_objects_proto::markers::CommitMarkers;
 use rhio_objects_proto::publisher::inventory::{Inventory, ListingOutcome, Snapshot};
-use rhio_objects_proto::publisher::resume::{Resumed, WantedCatalog, follow, resume, resume_indexed};
+use rhio_objects_proto::publisher::resume::{Resumed, WantedCatalog, follow, resume, resume_in_memory};
 
 use super::Trace;
 use super::disk::Disk;
@@ -66,8 +66,8 @@ impl<'a> Node<'a> {
         let storage = Storage::new(stream, disk, saved);
         // Only one call fails.
         let resumed = (0..2).find_map(|_| {
-            let replayed = block_on(resume(&Storage::new(&stream.clone(), disk, None), wanted)).unwrap();
-            let resumed = block_on(resume_indexed(&storage, wanted)).ok()?;
+            let replayed = block_on(resume_in_memory(&Storage::new(&stream.clone(), disk, None), wanted)).unwrap();
+            let resumed = block_on(resume(&storage, wanted)).ok()?;
             assert_eq!(Some(summary(&resumed)?), summary(&replayed), "indexed and replayed");
             Some(resumed)
         });

@@ -69,7 +69,7 @@ impl Site {
     fn load(&mut self, selector: &str, saved: Option<MemoryStore>) -> (Replica, bool) {
         self.now += 1;
         let storage = Storage::new(&self.stream, &self.disk, saved);
-        let replica = block_on(CatalogReplica::load_indexed(&storage, || plan(selector), self.now)).unwrap();
+        let replica = block_on(CatalogReplica::load(&storage, || plan(selector), self.now)).unwrap();
         (replica, storage.is_reused())
     }
 

@@ -125,7 +125,7 @@ impl<'a> Node<'a> {
 
     fn load(history: &'a History, disk: &'a Disk, site: Site, saved: Option<MemoryStore>, trace: &mut Trace) -> Self {
         let storage = Storage::new(&site.stream, disk, saved);
-        let load = || block_on(CatalogReplica::load_indexed(&storage, || site.settings.plan(), site.now));
+        let load = || block_on(CatalogReplica::load(&storage, || site.settings.plan(), site.now));
         // Only one call fails.
         let replica = load().or_else(|_| load()).unwrap();
         trace.steps.push(format!("load with {:?}; reused: {}", site.settings, storage.is_reused()));
@@ -136,7 +136,7 @@ impl<'a> Node<'a> {
 
     fn replay(history: &'a History, disk: &'a Disk, site: Site) -> Self {
         let storage = Storage::new(&site.stream, disk, None);
-        let replica = block_on(CatalogReplica::load_with(&storage, || site.settings.plan(), site.now)).unwrap();
+        let replica = block_on(CatalogReplica::load_in_memory(&storage, || site.settings.plan(), site.now)).unwrap();
         Self::new(history, disk, site, replica)
     }
 

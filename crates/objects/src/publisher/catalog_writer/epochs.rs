@@ -20,7 +20,7 @@ use rhio_nats::state::{StateError, StateStore};
 use rhio_objects_proto::index::{Index, IndexedLogs, StoreError};
 use rhio_objects_proto::publisher::inventory::Inventory;
 use rhio_objects_proto::publisher::resume;
-use rhio_objects_proto::publisher::resume::{Catalogs, Commits, Resumed, WantedCatalog, resume_indexed};
+use rhio_objects_proto::publisher::resume::{Catalogs, Commits, Resumed, WantedCatalog, resume};
 
 use super::error::PublishError;
 use super::history::History;
@@ -58,13 +58,13 @@ pub(super) async fn recover(
 ) -> Result<Recovered, PublishError> {
     let progress = Progress::new(index, filter, &cx.key);
     let catalogs = OwnCatalogs { state: &cx.state, me: cx.me, bucket: wanted.bucket, server, progress: &progress };
-    let mut resumed = resume_indexed(&catalogs, wanted).await?;
+    let mut resumed = resume(&catalogs, wanted).await?;
     if progress.history.lock().other_scope.contains(&resumed.descriptor.epoch) {
         // That saves a second replay.
         resumed.inventory.save(&progress.history.lock().note());
         drop(resumed);
         // `doubted` forces a new epoch.
-        resumed = resume_indexed(&catalogs, WantedCatalog { doubted: true, ..wanted }).await?;
+        resumed = resume(&catalogs, WantedCatalog { doubted: true, ..wanted }).await?;
     }
     let History { scope, other_scope, tombstones, .. } = progress.history.into_inner();
     let Resumed { descriptor, end, inventory, remembered, older, .. } = &mut resumed;

@@ -155,7 +155,7 @@ async fn a_swapped_payload_is_rejected_and_the_replica_named() {
 #[tokio::test]
 async fn a_record_that_is_left_out_without_a_proof_is_refused() {
     let scene = Scene::new().await;
-    let left_out = encode_batch(scene.first.0.raw(), std::iter::once(Err(Absent::LeftOut)));
+    let left_out = encode_batch(scene.first.0.raw(), std::iter::once(Err(Absent::LeftOut)), None);
     let announced = vec![scene.grant(|_| ()), scene.logs()];
     scene.refuses(announced, vec![left_out], CloseCode::Unverified, "was requested but omitted").await;
 }
@@ -164,7 +164,7 @@ async fn a_record_that_is_left_out_without_a_proof_is_refused() {
 async fn a_replica_cannot_declare_records_gone_or_trimmed() {
     for later in [false, true] {
         let scene = Scene::new().await;
-        let gone = encode_batch(scene.first.0.raw(), std::iter::once(Err(Absent::Gone)));
+        let gone = encode_batch(scene.first.0.raw(), std::iter::once(Err(Absent::Gone)), None);
         let second = batch(&scene.second.0, &scene.second.1);
         let lies = if later { vec![Frame::Pruned { first: OpSeq(1) }.encode(), second] } else { vec![gone, second] };
         let announced = vec![scene.grant(|_| ()), scene.logs()];
@@ -178,7 +178,7 @@ async fn gone_counts_when_the_author_signed_it() {
     scene.reader.rhio.allow_event("messages-lost");
     let held = scene.second.1.position.seq;
     let grant = scene.grant(|grant| grant.logs[0].trimmed.from = held);
-    let gone = encode_batch(scene.first.0.raw(), std::iter::once(Err(Absent::Gone)));
+    let gone = encode_batch(scene.first.0.raw(), std::iter::once(Err(Absent::Gone)), None);
     let (announced, answers) = (vec![grant, scene.logs()], vec![gone, batch(&scene.second.0, &scene.second.1)]);
     let _connection = scene.serve(announced, answers).await;
     assert_eq!(texts(&wait_for_records(&scene.reader, "S", 1).await), ["two"]);

@@ -235,7 +235,7 @@ async fn a_record_that_is_left_out() {
     refuses_answer("was requested but omitted", CloseCode::Unverified, |log| {
         let record = log.record("s.x", "text");
         let operation = log.sign(&record);
-        vec![encode_batch(operation.raw(), std::iter::once(Err(Absent::LeftOut)))]
+        vec![encode_batch(operation.raw(), std::iter::once(Err(Absent::LeftOut)), None)]
     })
     .await;
 }
@@ -245,7 +245,7 @@ async fn a_batch_without_its_records() {
     refuses_answer("has 0 record slots, expected 1", CloseCode::Protocol, |log| {
         let record = log.record("s.x", "text");
         let operation: Operation = log.sign(&record);
-        vec![encode_batch(operation.raw(), std::iter::empty())]
+        vec![encode_batch(operation.raw(), std::iter::empty(), None)]
     })
     .await;
 }

@@ -143,7 +143,7 @@ async fn inspect(copies: &Copied<'_>, log: LogId) -> Result<StoredCopy<u64>, Unr
 
 /// Reads what is stored. An honest copy is a chain; one that is not is noted as a failure.
 async fn load(cx: &Cx, copies: &Copied<'_>) -> Result<CatalogReplica<u64>, Unread> {
-    let held = CatalogReplica::load_indexed(copies, || TransferPlan::new(rule(cx)), cx.now() / MS).await;
+    let held = CatalogReplica::load(copies, || TransferPlan::new(rule(cx)), cx.now() / MS).await;
     if let Err(Unread::Broken(error)) = &held {
         let node = cx.node;
         cx.with(|w| w.history.fail(Invariant::NoFork, format!("node {node} has a copy that is no chain: {error}")));

@@ -6,7 +6,7 @@ use rhio_core::log::operation::Head;
 use rhio_core::log::start::next_epoch;
 use rhio_objects_proto::index::{Index, IndexedLogs, StoreError};
 use rhio_objects_proto::publisher::reconnect::{LastCommit, StoredEnd, compare};
-use rhio_objects_proto::publisher::resume::{Catalogs, Resumed, WantedCatalog, resume_indexed};
+use rhio_objects_proto::publisher::resume::{Catalogs, Resumed, WantedCatalog, resume};
 
 use super::BUCKET;
 use super::commits::CommitReader;
@@ -23,7 +23,7 @@ pub async fn recover(cx: &Cx, nats: &Nats, volume: bool, doubted: bool) -> Resul
     let (author, broken) = cx.with(|w| (w.public_key(cx.node), w.config.broken));
     let index = IndexAccess::leader(cx, nats, author, volume);
     let own = Own { nats, author, trusting: broken == Some(Broken::ContinueInDoubt), index };
-    let found = resume_indexed(&own, WantedCatalog { author, bucket: BUCKET, doubted, now: cx.now() / MS }).await?;
+    let found = resume(&own, WantedCatalog { author, bucket: BUCKET, doubted, now: cx.now() / MS }).await?;
     own.index.loaded();
     cx.note(|| format!("author writes catalog {:?}, begun {}", found.descriptor.id(), found.begun));
     Ok(found)

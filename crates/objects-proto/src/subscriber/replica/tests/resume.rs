@@ -123,7 +123,7 @@ const MARKER: &str = "t/_SUCCESS";
 
 fn load_with_markers(node: &Node) -> Replica {
     let empty = || TransferPlan::new(Deletes::Follow).with_markers(CommitMarkers::standard());
-    block_on(CatalogReplica::load_with(node, empty, 0))
+    block_on(CatalogReplica::load_in_memory(node, empty, 0))
 }
 
 /// A replica that has applied and checkpointed an epoch with these entries.
@@ -245,7 +245,7 @@ impl World {
 
     fn load(&self) -> Replica {
         let empty = || TransferPlan::new(Deletes::Follow).with_markers(CommitMarkers::standard());
-        block_on(CatalogReplica::load_with(&self.node, empty, self.now))
+        block_on(CatalogReplica::load_in_memory(&self.node, empty, self.now))
     }
 
     fn connect(&self, replica: &mut Replica) {

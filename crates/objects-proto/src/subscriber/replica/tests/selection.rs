@@ -43,7 +43,7 @@ fn put(name: &str, version: u8) -> CatalogEntry {
 }
 
 fn open(node: &Node, letters: &str) -> CatalogReplica<u32> {
-    block_on(CatalogReplica::load_with(
+    block_on(CatalogReplica::load_in_memory(
         node,
         || TransferPlan::new(Deletes::Follow).with_selector(Arc::new(Letters(letters.into()))),
         0,
