@@ -144,7 +144,7 @@ impl Registry {
         let list = self.publications.borrow();
         let matching =
             list.iter().filter(|p| stream.is_none_or(|only| only == p.stream) && p.filter.overlaps(filter)).cloned();
-        let (admitted, refused): (Vec<_>, Vec<_>) = matching.partition(|p| p.readership.admits(subscriber));
+        let (admitted, refused): (Vec<_>, Vec<_>) = matching.partition(|p| p.access_list.admits(subscriber));
         let wider = |p: &Publication| {
             p.filter.as_str() != ">"
                 && admitted

@@ -240,7 +240,7 @@ async fn respond(cx: &Context, peer: PublicKey, request: Request) -> anyhow::Res
 async fn add_consumers(cx: &Context, query: &Query, stream: &mut DescribedStream) -> anyhow::Result<()> {
     // Unlike `Registry::matching`, this includes a publication that a wider one covers.
     let mut readable = cx.registry.publications_of(&stream.name);
-    readable.retain(|it| it.filter.overlaps(&query.filter) && it.readership.admits(&query.peer));
+    readable.retain(|it| it.filter.overlaps(&query.filter) && it.access_list.admits(&query.peer));
     let shared = ConsumerPatterns(readable.iter().flat_map(|it| it.consumers_for(&query.peer).0).collect());
     stream.shares_consumers = !shared.is_empty();
     if shared.is_empty() || query.consumers.is_empty() {

@@ -19,7 +19,7 @@ use rhio_core::log::query::{MAX_HOPS, MAX_OPERATIONS, Query, QueryKind, decode_l
 use rhio_core::log::record::SourceRecord;
 use rhio_core::subject::Filter;
 use rhio_core::wire::select::{Selected, Selection};
-use rhio_core::wire::{CloseCode, Floor, encode_batch_chunks};
+use rhio_core::wire::{CloseCode, Watermark, encode_batch_chunks};
 use rhio_nats::sink::forwarded::ForwardedReader;
 use rhio_nats::state::StateStore;
 use rhio_net::links::Incoming;
@@ -64,14 +64,14 @@ struct Payloads {
 }
 
 /// Forwards a log until the subscriber leaves or loses access, or the author starts to recover it from this node.
-/// `floors` are the positions up to which the subscriber already has the records.
+/// `watermarks` are the positions up to which the subscriber already has the records.
 pub fn serve<'a>(
     cx: &'a Context,
     incoming: &'a mut Incoming,
     request: &'a LogRequest,
     replicas: Vec<(Arc<Subscription>, Arc<LogReplica>)>,
     filter: Filter,
-    floors: Vec<Floor>,
+    watermarks: Vec<Watermark>,
 ) -> BoxFuture<'a, Result<(), SessionError>> {
     Box::pin(async move {
         let unavailable = || SessionError::Refused(CloseCode::Unavailable);
@@ -89,7 +89,7 @@ pub fn serve<'a>(
         let subscription = Arc::clone(&longest.subscription);
         let source = ForwardedLog {
             granted: GrantedLog::new(&cx.replication, Arc::clone(&longest.replica), subscription.stop.clone()),
-            selection: Selection::new(filter, floors, &log_filter),
+            selection: Selection::new(filter, watermarks, &log_filter),
             state: Arc::clone(&cx.state),
             replication: Arc::clone(&cx.replication),
             has_gaps: AtomicBool::new(false),
@@ -148,7 +148,7 @@ impl Forwarder for ForwardedLog {
         ForwarderParts {
             granted: &self.granted,
             status: &subscription.status,
-            readership: &subscription.readership,
+            access_list: &subscription.access_list,
             replicas: &subscription.replicas,
         }
     }

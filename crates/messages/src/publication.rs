@@ -24,7 +24,7 @@ use rhio_nats::source::SourceStream;
 use rhio_replication::forwarding::redirect::Redirector;
 use rhio_replication::notices::store::ForeignAuthors;
 use rhio_replication::runtime::supervisor::Supervised;
-use rhio_replication::server::readership::Readership;
+use rhio_replication::server::access_list::AccessList;
 use rhio_replication::status::EntryStatus;
 use rhio_replication::status::diagnostic::Diagnostic;
 use tokio::sync::watch;
@@ -63,7 +63,7 @@ pub struct Publication {
     signatures: Mutex<Signatures>,
     consumers: Mutex<SharedConsumers>,
     /// The access rule, and the connected subscribers.
-    pub readership: Readership,
+    pub access_list: AccessList,
     /// The maximum number of subscribers that this node serves itself, if replicas can serve the rest.
     max_direct: AtomicU32,
     /// The stream is another node's copy, and only a wildcard selects it.
@@ -91,7 +91,7 @@ impl Publication {
             grant: Mutex::default(),
             signatures: Mutex::default(),
             consumers: Mutex::default(),
-            readership: Readership::new(readers),
+            access_list: AccessList::new(readers),
             max_direct: AtomicU32::new(DEFAULT_MAX_DIRECT),
             is_standby_copy: AtomicBool::new(false),
             withholds_writes: AtomicBool::new(false),
@@ -103,10 +103,10 @@ impl Publication {
     }
 
     pub fn set_readers(&self, readers: Readers) {
-        if self.readership.allowed() == readers {
+        if self.access_list.allowed() == readers {
             return;
         }
-        self.readership.set_allowed(readers);
+        self.access_list.set_allowed(readers);
         // Wake the sessions, so that they check access again.
         self.logs.send_modify(|_| ());
     }
@@ -121,7 +121,7 @@ impl Publication {
 
     /// Whether more than one node may read it.
     pub fn is_shared(&self) -> bool {
-        !matches!(self.readership.allowed(), Readers::Listed(keys) if keys.len() <= 1)
+        !matches!(self.access_list.allowed(), Readers::Listed(keys) if keys.len() <= 1)
     }
 
     pub fn set_max_direct(&self, max: u32) {

@@ -18,12 +18,12 @@ use rhio_core::settings::router::{ConsumerPatterns, CreateStream, OnMissingMessa
 use rhio_core::settings::streams::StreamSetting;
 use rhio_core::subject::Filter;
 use rhio_core::subject::map::SubjectMap;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 use rhio_replication::control::Control;
 use rhio_replication::logs::replica::LogReplicas;
 use rhio_replication::runtime::supervisor::Supervised;
 use rhio_replication::selection::Selection;
-use rhio_replication::server::readership::Readership;
+use rhio_replication::server::access_list::AccessList;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use rhio_replication::status::{Count, EntryStatus, Lag, LogEnd};
 use tokio::sync::watch;
@@ -83,7 +83,7 @@ pub struct Subscription {
     pub stop: CancellationToken,
     pub replicas: LogReplicas,
     /// The subscribers that it forwards to.
-    pub readership: Readership,
+    pub access_list: AccessList,
     /// What its sessions report for receipts, the signed statements of what the destination stores.
     pub journal: Arc<Journal>,
     /// Holds back a mass delete of KV keys until an operator confirms it.
@@ -132,7 +132,7 @@ impl Subscription {
             resynced: watch::Sender::default(),
             stop,
             replicas: LogReplicas::default(),
-            readership: Readership::new(Readers::Listed(BTreeSet::new())),
+            access_list: AccessList::new(Readers::Listed(BTreeSet::new())),
             journal: Arc::default(),
             prune_guard: Mutex::default(),
             history: History::default(),
@@ -272,9 +272,9 @@ impl Subscription {
 
     /// Translates watermarks, the source positions up to which subjects are not written, to local subjects. Adds those
     /// that exclude the subjects of overlapping subscriptions.
-    pub fn local_watermarks(&self, floors: &[Floor]) -> Vec<Floor> {
-        let to_local = |floor: Floor| Some(Floor { filter: self.to_local(&floor.filter)?, ..floor });
-        floors.iter().cloned().chain(self.scope.watermarks()).filter_map(to_local).collect()
+    pub fn local_watermarks(&self, watermarks: &[Watermark]) -> Vec<Watermark> {
+        let to_local = |floor: Watermark| Some(Watermark { filter: self.to_local(&floor.filter)?, ..floor });
+        watermarks.iter().cloned().chain(self.scope.watermarks()).filter_map(to_local).collect()
     }
 
     /// Maps verified records to their local subjects.

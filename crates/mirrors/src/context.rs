@@ -118,7 +118,7 @@ impl Registry {
     }
 
     pub fn readable(&self, stream: &str, peer: &PublicKey) -> Option<Arc<Publication>> {
-        self.publication(stream).filter(|publication| publication.readership.admits(peer))
+        self.publication(stream).filter(|publication| publication.access_list.admits(peer))
     }
 
     pub fn mirrors(&self) -> Vec<Arc<Mirror>> {

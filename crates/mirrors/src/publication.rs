@@ -10,7 +10,7 @@ use rhio_core::peers::access::Readers;
 use rhio_core::settings::router::{ConsumerPatterns, SharedConsumers};
 use rhio_core::settings::streams::PublishMirror;
 use rhio_replication::runtime::supervisor::Supervised;
-use rhio_replication::server::readership::Readership;
+use rhio_replication::server::access_list::AccessList;
 use rhio_replication::status::EntryStatus;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -54,7 +54,7 @@ pub struct Backlog {
 #[derive(Debug)]
 pub struct Publication {
     pub stream: String,
-    pub readership: Readership,
+    pub access_list: AccessList,
     pub status: EntryStatus,
     pub stop: CancellationToken,
     consumers: Mutex<SharedConsumers>,
@@ -71,7 +71,7 @@ impl Publication {
         let id = format!("publication:mirror:{stream}");
         let span = error_span!(parent: None, "publication", publication = %id, %stream);
         let publication = Self {
-            readership: Readership::new(Readers::Listed(Default::default())),
+            access_list: AccessList::new(Readers::Listed(Default::default())),
             status: EntryStatus::new(id, format!("publication of stream '{stream}' for mirrors"), span),
             stream,
             stop,
@@ -89,8 +89,8 @@ impl Publication {
     pub fn update(&self, entry: &PublishMirror) {
         self.status.set_label(Some(entry.name.clone()));
         self.status.set_pattern(Some(entry.pattern.clone()));
-        if self.readership.allowed() != entry.readers {
-            self.readership.set_allowed(entry.readers.clone());
+        if self.access_list.allowed() != entry.readers {
+            self.access_list.set_allowed(entry.readers.clone());
         }
         self.consumers.lock().clone_from(&entry.consumers);
     }
@@ -107,7 +107,7 @@ impl Publication {
 
     pub(crate) fn confirm(&self, peer: PublicKey, receipt: Receipt) {
         let mut all = self.confirmations.lock();
-        all.retain(|reader, _| self.readership.admits(reader));
+        all.retain(|reader, _| self.access_list.admits(reader));
         if all.len() < MAX_RECEIPTS || all.contains_key(&peer) {
             all.insert(peer, Confirmation { receipt, at: SystemTime::now() });
         }

@@ -430,7 +430,7 @@ impl FrameWriter {
         self.written
     }
 
-    /// Compresses a batch. Other frames and tiny batches (not `is_worth_a_try`) stay as they are, and cause no backoff.
+    /// Compresses a batch. Other frames and tiny batches (not `may_compress`) stay as they are, and cause no backoff.
     fn pack(&mut self, frame: Bytes) -> Bytes {
         let Some(effort) = self.send_state.as_ref().and_then(|send_state| send_state.effort()) else { return frame };
         if self.skip_compression > 0 {
@@ -441,7 +441,7 @@ impl FrameWriter {
             self.compression_backoff.reset();
             return packed;
         }
-        if packed::is_worth_a_try(&frame) {
+        if packed::may_compress(&frame) {
             self.skip_compression = self.compression_backoff.next_delay();
         }
         frame

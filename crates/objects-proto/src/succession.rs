@@ -86,7 +86,7 @@ impl From<&ObjectVersion> for VersionId {
 ///
 /// Two equal originals each count as the copy of the other. The times break that tie, whatever the clocks' skew.
 /// Otherwise both would become replicas, and both would be deleted.
-pub fn may_relabel(original_modified: u64, successor_modified: u64) -> bool {
+pub fn may_update_metadata(original_modified: u64, successor_modified: u64) -> bool {
     successor_modified > original_modified
 }
 

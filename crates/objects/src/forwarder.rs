@@ -55,7 +55,7 @@ impl Forwarder for Forwarded {
         ForwarderParts {
             granted: &self.granted,
             status: &subscription.status,
-            readership: &subscription.readership,
+            access_list: &subscription.access_list,
             replicas: &subscription.catalog_copies,
         }
     }

@@ -33,7 +33,7 @@ use rhio_objects_proto::publisher::inventory::Inventory;
 use rhio_replication::forwarding::redirect::Redirector;
 use rhio_replication::notices::store::ForeignAuthors;
 use rhio_replication::runtime::supervisor::Supervised;
-use rhio_replication::server::readership::Readership;
+use rhio_replication::server::access_list::AccessList;
 use rhio_replication::status::EntryStatus;
 use rhio_replication::status::diagnostic::Diagnostic;
 use source_folder::SourceFolder;
@@ -156,7 +156,7 @@ pub struct BucketPublication {
     /// A subscriber follows a newer epoch that another process has stored, so the catalog must be loaded again.
     pub log_superseded: Notify,
     /// The allowed and the connected subscribers.
-    pub readership: Readership,
+    pub access_list: AccessList,
     pub redirects: Redirector,
     /// The authors of replicated objects in this bucket, which this node does not publish.
     pub foreign_authors: Arc<ForeignAuthors>,
@@ -203,7 +203,7 @@ impl BucketPublication {
             notified: NotifiedKeys::default(),
             log_lost: Notify::new(),
             log_superseded: Notify::new(),
-            readership: Readership::new(readers),
+            access_list: AccessList::new(readers),
             redirects: Redirector::default(),
             foreign_authors: Arc::default(),
             max_direct: AtomicU32::new(DEFAULT_MAX_DIRECT),
@@ -225,7 +225,7 @@ impl BucketPublication {
     }
 
     pub fn set_readers(&self, readers: Readers) {
-        self.readership.set_allowed(readers);
+        self.access_list.set_allowed(readers);
         // Wakes the sessions, which check access again.
         self.view.send_modify(|_| ());
     }

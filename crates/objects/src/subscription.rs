@@ -43,7 +43,7 @@ use rhio_objects_proto::writer::bucket::{BucketCapabilities, WriteObservations, 
 use rhio_replication::control::Control;
 use rhio_replication::logs::replica::LogReplicas;
 use rhio_replication::runtime::supervisor::Supervised;
-use rhio_replication::server::readership::Readership;
+use rhio_replication::server::access_list::AccessList;
 use rhio_replication::status::{Count, EntryStatus};
 use selection::Selection;
 use sources::Sources;
@@ -92,7 +92,7 @@ pub struct BucketSubscription {
     /// How much of them is in the destination bucket, for `rhio restore`.
     pub journal: JournalState,
     /// The peers that read those copies.
-    pub readership: Readership,
+    pub access_list: AccessList,
     /// The peers that content can be fetched from.
     pub sources: Arc<Sources>,
     /// The objects that wait to be fetched. Zero while paused.
@@ -177,7 +177,7 @@ impl BucketSubscription {
             deletes_confirmed: Notify::new(),
             catalog_copies: LogReplicas::default(),
             journal: JournalState::default(),
-            readership: Readership::new(Readers::Listed(BTreeSet::new())),
+            access_list: AccessList::new(Readers::Listed(BTreeSet::new())),
             sources: Arc::default(),
             backlog: watch::Sender::default(),
             queries: QueryHandle::default(),

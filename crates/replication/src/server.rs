@@ -5,17 +5,17 @@
 //! state stream, where a commit holds one or more operations, and sends new ones from memory. A [`ServedLog`] adds the
 //! payloads.
 
+pub mod access_list;
 mod flow_control;
-pub mod readership;
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access_list::{AccessList, SessionGuard};
 use bytes::Bytes;
 use flow_control::FlowControl;
 use parking_lot::Mutex;
-use readership::{Readership, SessionGuard};
 use rhio_core::id::{LogId, OpHash, OpSeq, PublicKey};
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
@@ -81,9 +81,9 @@ pub trait LogAccess: Send + Sync {
     type Watch: Send;
 
     fn status(&self) -> &EntryStatus;
-    fn readership(&self) -> &Readership;
+    fn access_list(&self) -> &AccessList;
     fn admits(&self, reader: &PublicKey) -> bool {
-        self.readership().admits(reader)
+        self.access_list().admits(reader)
     }
     /// Where the operations are stored.
     fn subject(&self) -> &LogSubject;
@@ -208,7 +208,7 @@ pub async fn serve(
     let session = Mutex::new(session);
     let flow = Mutex::default();
     let serving = ServerSession { cx, peer, connection, source, session, flow, from, acked: Notify::new() };
-    let guard = source.readership().register(peer, source.wanted().cloned());
+    let guard = source.access_list().register(peer, source.wanted().cloned());
     tokio::select! {
         outcome = serving.send_or_linger(writer) => outcome,
         outcome = serving.receive_acks(reader, &guard) => outcome,

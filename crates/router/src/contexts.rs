@@ -26,8 +26,8 @@ impl Contexts {
         if *author != replication.me {
             return replication.forwarding.enabled && replication.grants.admits_to(reader, author, log, now_millis());
         }
-        messages.registry.publisher_of(log).is_some_and(|publication| publication.readership.admits(reader))
-            || objects.registry.publisher_of(log).is_some_and(|publication| publication.readership.admits(reader))
+        messages.registry.publisher_of(log).is_some_and(|publication| publication.access_list.admits(reader))
+            || objects.registry.publisher_of(log).is_some_and(|publication| publication.access_list.admits(reader))
     }
 }
 

@@ -109,7 +109,7 @@ pub async fn watch(connection: &Connection, filter: &str) -> (FrameWriter, Frame
 /// A pull of a log from its start.
 pub fn pull(state: &LogState) -> Frame {
     let filter = state.descriptor.filter().expect("messages").clone();
-    let want = Want::Messages { filter, floors: Vec::new() };
+    let want = Want::Messages { filter, watermarks: Vec::new() };
     Frame::Pull(Pull { log: state.descriptor.id(), next: Default::default(), held: None, want })
 }
 

@@ -23,7 +23,7 @@ use rhio_core::peers::introduction::{Introduction, Introductions, SignedIntroduc
 use rhio_core::peers::mdns::{self, Packet};
 use rhio_core::peers::record::{MAX_ADDRESSES, PeerRecord, SignedPeerRecord, is_usable};
 use rhio_core::statement::Statement;
-use rhio_core::wire::{CloseCode, Frame, FrameHeader, HEADER_LEN, MAX_FLOORS, MAX_LOGS, Pull, Want};
+use rhio_core::wire::{CloseCode, Frame, FrameHeader, HEADER_LEN, MAX_LOGS, MAX_WATERMARKS, Pull, Want};
 
 use crate::world;
 
@@ -51,7 +51,9 @@ fn read_frame(header: FrameHeader, payload: Bytes) {
     let Ok(frame) = Frame::decode(header, payload.clone()) else { return };
     match &frame {
         Frame::Logs(logs) => assert!(logs.len() <= MAX_LOGS),
-        Frame::Pull(Pull { want: Want::Messages { floors, .. }, .. }) => assert!(floors.len() <= MAX_FLOORS),
+        Frame::Pull(Pull { want: Want::Messages { watermarks, .. }, .. }) => {
+            assert!(watermarks.len() <= MAX_WATERMARKS)
+        }
         Frame::Batch(batch) => {
             assert!(batch.operation.len() <= MAX_OPERATION_LEN && batch.slots.len() <= MAX_RECORDS);
         }

@@ -83,7 +83,7 @@ impl Game {
         let Some(task) = self.landing.next(self.now) else { return };
         assert!(self.landing.is_current(task.key(), task.entry()));
         assert!(self.flights.iter().all(|flight| flight.key() != task.key()), "two tasks for one key");
-        assert!(self.deletes == Deletes::Follow || matches!(task, Task::Land { .. }));
+        assert!(self.deletes == Deletes::Follow || matches!(task, Task::Store { .. }));
         self.flights.push(task);
     }
 

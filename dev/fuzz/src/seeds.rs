@@ -19,7 +19,7 @@ use rhio_core::log::total::Total;
 use rhio_core::object::{Attributes, ObjectKey};
 use rhio_core::peers::access::Readers;
 use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, SignedGrant};
-use rhio_core::wire::{Batch, CloseCode, Floor, Frame, LogState, Pull, Want};
+use rhio_core::wire::{Batch, CloseCode, Frame, LogState, Pull, Want, Watermark};
 
 use crate::world::World;
 use crate::{applier, mutate, world};
@@ -233,12 +233,12 @@ pub fn frames() -> Vec<Vec<u8>> {
             consumed: false,
             settled: None,
         };
-        let floor = Floor { filter: world.filter.clone(), through: tail.through };
+        let floor = Watermark { filter: world.filter.clone(), through: tail.through };
         let pull = Pull {
             log: world.descriptor.id(),
             next: tail.head.map_or_else(Default::default, |head| head.seq.next()),
             held: tail.head.map(|head| head.hash),
-            want: Want::Messages { filter: world.filter.clone(), floors: vec![floor.clone(), floor] },
+            want: Want::Messages { filter: world.filter.clone(), watermarks: vec![floor.clone(), floor] },
         };
         let refused = Frame::Refused { code: CloseCode::Unavailable, reason: "later, später".to_owned() };
         [Frame::Logs(vec![state; 2]), Frame::Pull(pull), refused]

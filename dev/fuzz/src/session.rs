@@ -6,7 +6,7 @@ use rhio_core::log::operation::Head;
 use rhio_core::log::record::{Position, SourceRecord};
 use rhio_core::log::session::{Session, Step};
 use rhio_core::subject::Filter;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 use rhio_core::wire::select::{Selected, Selection};
 
 use crate::world::{self, World};
@@ -20,7 +20,7 @@ pub fn run(input: &[u8]) {
 /// What the peer wants of the log.
 struct Asked {
     filter: Filter,
-    floors: Vec<Floor>,
+    watermarks: Vec<Watermark>,
 }
 
 fn number(u: &mut Unstructured<'_>) -> Result<OpSeq> {
@@ -37,7 +37,7 @@ fn script(u: &mut Unstructured<'_>) -> Result<()> {
     let world = World::new(u)?;
     let next = number(u)?;
     let held = if u.arbitrary()? { Some(hash(u, &world, next)?) } else { None };
-    let asked = Asked { filter: world::filter(u)?, floors: world::floors(u)? };
+    let asked = Asked { filter: world::filter(u)?, watermarks: world::watermarks(u)? };
     let before = world.hash_before(next).filter(|_| u.ratio(7u8, 8u8).unwrap_or(true));
     let opened = Session::open((next, held), world.head(), before);
     let Ok(mut session) = opened else {
@@ -92,7 +92,7 @@ fn send(u: &mut Unstructured<'_>, world: &World, asked: &Asked, session: &mut Se
     assert_eq!(seq, session.next());
     let sealed = world.at(seq).expect("what is to be sent is there");
     let there = source(u, &sealed.records)?;
-    let selection = Selection::new(asked.filter.clone(), asked.floors.clone(), &world.filter);
+    let selection = Selection::new(asked.filter.clone(), asked.watermarks.clone(), &world.filter);
     let selected = selection.select(&sealed.operation, &there);
     session.sent(seq);
     assert_eq!(session.next(), seq.next());
@@ -103,7 +103,7 @@ fn send(u: &mut Unstructured<'_>, world: &World, asked: &Asked, session: &mut Se
         let record = &there[index];
         assert_eq!(record.position, entry.position, "another message was sent in place of the record");
         assert!(asked.filter.matches(record.record.subject()) || asked.filter.covers(&world.filter));
-        let held = asked.floors.iter().any(|floor| floor.holds(entry.position, record.record.subject()));
+        let held = asked.watermarks.iter().any(|floor| floor.holds(entry.position, record.record.subject()));
         assert!(!held, "a record that the subscriber has was sent");
     }
     Ok(())

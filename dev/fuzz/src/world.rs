@@ -9,7 +9,7 @@ use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::{CanonicalRecord, Position, SourceRecord};
 use rhio_core::log::tail::{SignedBatch, Tail};
 use rhio_core::subject::Filter;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 use rhio_messages_proto::publisher::signer::Signer;
 
 /// Subjects of the records.
@@ -49,11 +49,11 @@ pub fn record(u: &mut Unstructured<'_>, log_filter: &Filter) -> Result<Canonical
 }
 
 /// Some floors.
-pub fn floors(u: &mut Unstructured<'_>) -> Result<Vec<Floor>> {
+pub fn watermarks(u: &mut Unstructured<'_>) -> Result<Vec<Watermark>> {
     let count = u.int_in_range(0..=2u8)?;
     let floor = |u: &mut Unstructured<'_>| {
         let through = Position { seq: SourceSeq(u.int_in_range(0..=12)?), time: u.int_in_range(0..=80)? };
-        Ok(Floor { filter: filter(u)?, through })
+        Ok(Watermark { filter: filter(u)?, through })
     };
     (0..count).map(|_| floor(u)).collect()
 }
@@ -74,7 +74,7 @@ impl World {
         let filter = filter(u)?;
         let source = Source { stream: "s".to_owned(), created: 1, filter: filter.clone() };
         let descriptor = LogDescriptor::messages(author(), u64::from(u.arbitrary::<u8>()?), source);
-        let mut sealer = Signer::new(key(1), descriptor.clone(), Tail::default(), Position::default());
+        let mut signer = Signer::new(key(1), descriptor.clone(), Tail::default(), Position::default());
         let mut log = Vec::new();
         let (mut seq, mut time) = (0, 0);
         for _ in 0..u.int_in_range(1..=MAX_OPERATIONS)? {
@@ -82,10 +82,10 @@ impl World {
                 seq += u.int_in_range(1..=2u64)?;
                 time += u.int_in_range(1..=10u64)?;
                 let position = Position { seq: SourceSeq(seq), time };
-                sealer.deliver(SourceRecord { position, record: record(u, &filter)? });
+                signer.deliver(SourceRecord { position, record: record(u, &filter)? });
             }
-            sealer.sign_batch(log.len() as u64).expect("records wait");
-            log.push(sealer.appended().expect("an operation is under way"));
+            signer.sign_batch(log.len() as u64).expect("records wait");
+            log.push(signer.appended().expect("an operation is under way"));
         }
         Ok(Self { descriptor, filter, log })
     }

@@ -244,12 +244,12 @@ impl Run {
             || self.broken == Some(Broken::DiscardAnyVersion);
         let is_lost = is_expendable && stored.is_some_and(|hash| self.only_copies.contains(&hash));
         match &task {
-            Task::Land { put, .. } if self.source.get(key) != Some(put) => {
+            Task::Store { put, .. } if self.source.get(key) != Some(put) => {
                 self.plan.postpone(key, task.entry(), self.now);
                 return Ok(());
             }
             _ if is_lost => return Err(Violation::Hub(key.clone())),
-            Task::Land { put, .. } => drop(self.copies.insert(key.clone(), put.hash)),
+            Task::Store { put, .. } => drop(self.copies.insert(key.clone(), put.hash)),
             Task::Remove { .. } if self.moved.contains(key) => return Err(Violation::Hub(key.clone())),
             Task::Remove { .. } if is_expendable => drop(self.copies.remove(key)),
             Task::Remove { .. } => {}

@@ -70,7 +70,7 @@ pub enum BucketError {
     },
     /// A single PUT or copy cannot write the object. A multipart upload may succeed.
     #[error("cannot write the object in a single request, a multipart upload is needed: {0}")]
-    NotAtOnce(String),
+    NeedsMultipart(String),
     /// The disk is full, or a quota is exhausted.
     #[error("bucket '{bucket}' is full: {reason}")]
     Full {
@@ -569,7 +569,7 @@ pub trait Bucket: Send + Sync + fmt::Debug {
     }
 
     /// Whether copying an object onto itself changes only its labels: it adds no version and keeps the storage class.
-    async fn can_relabel(&self, _: &ObjectKey) -> Result<bool, BucketError> {
+    async fn can_update_metadata(&self, _: &ObjectKey) -> Result<bool, BucketError> {
         Ok(true)
     }
 
@@ -646,7 +646,7 @@ pub trait Bucket: Send + Sync + fmt::Debug {
     }
 
     /// Uploads a part at this offset of the object. A repeated part number replaces the earlier part. Fails with
-    /// [`BucketError::NotAtOnce`] if the upload needs another part size, according to the lowered [`Bucket::limits`].
+    /// [`BucketError::NeedsMultipart`] if the upload needs another part size, according to the lowered [`Bucket::limits`].
     async fn put_part(
         &self,
         upload: &Upload,

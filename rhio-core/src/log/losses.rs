@@ -6,7 +6,7 @@ use crate::id::SourceSeq;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lost {
     /// Left the source before they were signed, as reported by the author.
-    pub unsealed: u64,
+    pub unsigned: u64,
     /// Were signed, but left the source before they were fetched.
     pub unfetched: u64,
     /// Cannot be replicated, as reported by the author.
@@ -16,14 +16,14 @@ pub struct Lost {
 impl Lost {
     /// The total over all causes.
     pub fn items(self) -> u64 {
-        self.unsealed.saturating_add(self.unfetched).saturating_add(self.unreplicable)
+        self.unsigned.saturating_add(self.unfetched).saturating_add(self.unreplicable)
     }
 
     /// The increase since `before`.
     #[must_use]
     pub fn since(self, before: Self) -> Self {
         Self {
-            unsealed: self.unsealed.saturating_sub(before.unsealed),
+            unsigned: self.unsigned.saturating_sub(before.unsigned),
             unfetched: self.unfetched.saturating_sub(before.unfetched),
             unreplicable: self.unreplicable.saturating_sub(before.unreplicable),
         }
@@ -33,7 +33,7 @@ impl Lost {
     #[must_use]
     pub fn plus(self, more: Self) -> Self {
         Self {
-            unsealed: self.unsealed.saturating_add(more.unsealed),
+            unsigned: self.unsigned.saturating_add(more.unsigned),
             unfetched: self.unfetched.saturating_add(more.unfetched),
             unreplicable: self.unreplicable.saturating_add(more.unreplicable),
         }

@@ -10,7 +10,7 @@ use crate::log::record::Position;
 use crate::settings::start::Start;
 use crate::subject::Filter;
 use crate::subject::map::SubjectMap;
-use crate::wire::Floor;
+use crate::wire::Watermark;
 
 /// A subscription, as far as overlaps are concerned.
 #[derive(Clone, Copy, Debug)]
@@ -102,9 +102,9 @@ impl SubscriptionScope {
     }
 
     /// Watermarks that leave out everything that the primaries write.
-    pub fn watermarks(&self) -> impl Iterator<Item = Floor> {
+    pub fn watermarks(&self) -> impl Iterator<Item = Watermark> {
         let through = Position { seq: SourceSeq(u64::MAX), time: u64::MAX };
-        self.primaries.iter().filter_map(move |of| Some(Floor { filter: of.intersection(&self.filter)?, through }))
+        self.primaries.iter().filter_map(move |of| Some(Watermark { filter: of.intersection(&self.filter)?, through }))
     }
 
     /// The primaries that write some of its messages from a log with this filter.

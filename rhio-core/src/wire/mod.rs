@@ -21,5 +21,5 @@ pub use batch::{Absent, Batch, MAX_BATCH_LEN, Slot, TARGET_BATCH_LEN};
 pub use close::CloseCode;
 pub use fields::HEADER_LEN;
 pub use frame::{Frame, FrameHeader, MAX_LOGS, VERSION, encode_batch, encode_batch_chunks};
-pub use pull::{Floor, Interest, MAX_FLOORS, Pull, Want};
+pub use pull::{Interest, MAX_WATERMARKS, Pull, Want, Watermark};
 pub use state::LogState;

@@ -47,14 +47,14 @@ fn is_allowed(uncompressed: usize, compressed: usize) -> bool {
 }
 
 /// Whether an encoded frame is a batch that is large enough to compress.
-pub fn is_worth_a_try(frame: &[u8]) -> bool {
+pub fn may_compress(frame: &[u8]) -> bool {
     frame.len() >= HEADER_LEN + MIN_PAYLOAD_LEN && frame[1] == BATCH
 }
 
 /// Compresses an encoded batch frame. Returns `None` for other frames, and if that saves less than an eighth or exceeds
 /// the ratio limit.
 pub fn pack(frame: &Bytes, effort: Effort) -> Option<Bytes> {
-    let (header, payload) = frame.split_first_chunk::<HEADER_LEN>().filter(|_| is_worth_a_try(frame))?;
+    let (header, payload) = frame.split_first_chunk::<HEADER_LEN>().filter(|_| may_compress(frame))?;
     let mut out = compress_after(HEADER_LEN, payload, effort)?;
     let len = out.len() - HEADER_LEN;
     let mut head = &mut out[..];

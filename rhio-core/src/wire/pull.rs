@@ -12,11 +12,11 @@ use crate::object::MAX_BUCKET_LEN;
 use crate::subject::{Filter, MAX_SUBJECT_LEN};
 
 /// Maximum watermarks in a pull.
-pub const MAX_FLOORS: usize = 32;
+pub const MAX_WATERMARKS: usize = 32;
 pub(super) const MAX_INTEREST_LEN: usize =
     1 + 2 + if MAX_SUBJECT_LEN > MAX_BUCKET_LEN { MAX_SUBJECT_LEN } else { MAX_BUCKET_LEN };
 pub(super) const MAX_PULL_LEN: usize =
-    32 + 8 + 33 + 1 + 2 + MAX_SUBJECT_LEN + 1 + MAX_FLOORS * (16 + 2 + MAX_SUBJECT_LEN);
+    32 + 8 + 33 + 1 + 2 + MAX_SUBJECT_LEN + 1 + MAX_WATERMARKS * (16 + 2 + MAX_SUBJECT_LEN);
 
 /// The kind byte of [`Want::Settle`]. The other values are those of [`Kind`].
 const RECOVERY: u8 = 0;
@@ -24,14 +24,14 @@ const RECOVERY: u8 = 0;
 /// A watermark: the subscriber already has the records under `filter` up to `through`, from an earlier log of the same
 /// stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Floor {
+pub struct Watermark {
     /// The earlier log's filter.
     pub filter: Filter,
     /// The last record received from that log.
     pub through: Position,
 }
 
-impl Floor {
+impl Watermark {
     /// Whether the watermark covers this record. It compares the time too, because after a power cut the source stream
     /// reuses sequence numbers for later messages.
     pub fn holds(&self, position: Position, subject: &[u8]) -> bool {
@@ -56,7 +56,7 @@ pub enum Want {
         /// The requested subjects.
         filter: Filter,
         /// Watermarks of earlier logs, whose records are to be omitted.
-        floors: Vec<Floor>,
+        watermarks: Vec<Watermark>,
     },
     /// The entries of a bucket.
     Bucket,
@@ -103,18 +103,18 @@ impl Interest {
 }
 
 impl Pull {
-    /// Encodes at most [`MAX_FLOORS`] watermarks. The caller must respect that limit.
+    /// Encodes at most [`MAX_WATERMARKS`] watermarks. The caller must respect that limit.
     pub(super) fn put(&self, out: &mut BytesMut) {
         out.put_slice(self.log.as_bytes());
         out.put_u64(self.next.0);
         put_hash(out, self.held);
         match &self.want {
-            Want::Messages { filter, floors } => {
+            Want::Messages { filter, watermarks } => {
                 out.put_u8(Kind::Messages.byte());
                 put_string16(out, filter.as_str());
-                let floors = floors.iter().take(MAX_FLOORS);
-                out.put_u8(floors.len() as u8);
-                for watermark in floors {
+                let watermarks = watermarks.iter().take(MAX_WATERMARKS);
+                out.put_u8(watermarks.len() as u8);
+                for watermark in watermarks {
                     put_position(out, watermark.through);
                     put_string16(out, watermark.filter.as_str());
                 }
@@ -141,10 +141,10 @@ impl Pull {
 
 fn read_messages(reader: &mut Decoder) -> Result<Want, DecodeError> {
     let filter = reader.filter()?;
-    let count = bounded(reader.u8("floor count")?, MAX_FLOORS, "floor count")?;
-    let watermark = |reader: &mut Decoder| Ok(Floor { through: read_position(reader)?, filter: reader.filter()? });
-    let floors = (0..count).map(|_| watermark(reader)).collect::<Result<_, DecodeError>>()?;
-    Ok(Want::Messages { filter, floors })
+    let count = bounded(reader.u8("floor count")?, MAX_WATERMARKS, "floor count")?;
+    let watermark = |reader: &mut Decoder| Ok(Watermark { through: read_position(reader)?, filter: reader.filter()? });
+    let watermarks = (0..count).map(|_| watermark(reader)).collect::<Result<_, DecodeError>>()?;
+    Ok(Want::Messages { filter, watermarks })
 }
 
 #[cfg(test)]
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn a_watermark_compares_sequence_time_and_subject() {
         let at = |seq, time| Position { seq: SourceSeq(seq), time };
-        let watermark = Floor { filter: Filter::parse("a.>").unwrap(), through: at(10, 100) };
+        let watermark = Watermark { filter: Filter::parse("a.>").unwrap(), through: at(10, 100) };
         assert!(watermark.holds(at(10, 100), b"a.b"));
         assert!(watermark.holds(at(3, 30), b"a.b"));
         assert!(!watermark.holds(at(3, 30), b"b.a"));

@@ -6,20 +6,20 @@ use crate::log::operation::Operation;
 use crate::log::record::{Position, SourceRecord};
 use crate::subject::Filter;
 use crate::wire::batch::{Absent, SlotRef};
-use crate::wire::pull::Floor;
+use crate::wire::pull::Watermark;
 
 /// A subscriber's filter and watermarks for one log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
     filter: Filter,
-    watermarks: Vec<Floor>,
+    watermarks: Vec<Watermark>,
     /// The filter covers the log's filter.
     covers_log: bool,
 }
 
 impl Selection {
     /// Selects the records that match `filter` and that no watermark covers, from a log with `log_filter`.
-    pub fn new(filter: Filter, watermarks: Vec<Floor>, log_filter: &Filter) -> Self {
+    pub fn new(filter: Filter, watermarks: Vec<Watermark>, log_filter: &Filter) -> Self {
         let covers_log = filter.covers(log_filter);
         Self { filter, watermarks, covers_log }
     }

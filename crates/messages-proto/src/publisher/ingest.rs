@@ -84,20 +84,20 @@ pub struct Ingest<A> {
 impl<A> Ingest<A> {
     /// Continues the signer's log, which follows the `closed` ones.
     pub fn new(
-        mut sealer: Signer,
+        mut signer: Signer,
         ledger: AckLedger<A>,
         closed: &[LogState],
         source: SourceAtStart,
         history: LossHistory,
     ) -> Self {
         let possible =
-            PossibleLosses::new(sealer.log(), source.checkpoint, source.after, source.first_ever, source.created);
-        sealer.record_possible_losses(possible.unreported());
-        let log = sealer.descriptor();
+            PossibleLosses::new(signer.log(), source.checkpoint, source.after, source.first_ever, source.created);
+        signer.record_possible_losses(possible.unreported());
+        let log = signer.descriptor();
         let stamp = Stamp::new(log.author, &log.incarnation(), OpHash::from_bytes([0; 32]));
         let closed = closed.iter().map(|log| LogRange::new(&log.descriptor, log.through)).collect();
         let attribution = if source.is_destination { Attribution::Mixed } else { Attribution::Unchecked };
-        Self { signer: sealer, ledger, source, closed, stamp, attribution, history, possible }
+        Self { signer, ledger, source, closed, stamp, attribution, history, possible }
     }
 
     /// Ends signing. Returns the history for the next recovery.

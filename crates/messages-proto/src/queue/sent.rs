@@ -10,7 +10,7 @@ use rhio_core::log::record::Position;
 use rhio_core::ranges::Ranges;
 use rhio_core::receipts::coverage::has_losses;
 use rhio_core::subject::Filter;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 use rhio_core::wire::select::Selected;
 use serde::{Deserialize, Deserializer, Serialize, de};
 
@@ -51,7 +51,7 @@ impl SubscribedSubjects {
 
 impl RequestedPayloads {
     /// `None` for a pull that only reads operations.
-    pub fn new(filter: &Filter, requested: &[Floor]) -> Option<Self> {
+    pub fn new(filter: &Filter, requested: &[Watermark]) -> Option<Self> {
         let forever = Position { seq: SourceSeq(u64::MAX), time: u64::MAX };
         let (except, finite): (Vec<_>, Vec<_>) = requested.iter().partition(|watermark| watermark.through == forever);
         let except: Vec<_> = except.into_iter().map(|watermark| watermark.filter.clone()).collect();

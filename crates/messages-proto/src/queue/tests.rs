@@ -8,7 +8,7 @@ use rhio_core::log::manifest::{Manifest, ManifestEntry};
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::CanonicalRecord;
 use rhio_core::subject::Filter;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 
 use super::sent::{PayloadStatus, RequestedPayloads, Sent};
 use super::*;
@@ -27,7 +27,7 @@ fn key() -> SigningKey {
 
 fn wanted(filter: &str, watermark: Option<u64>) -> RequestedPayloads {
     let filter = Filter::parse(filter).unwrap();
-    let floor = watermark.map(|seq| Floor { filter: filter.clone(), through: at(seq) });
+    let floor = watermark.map(|seq| Watermark { filter: filter.clone(), through: at(seq) });
     RequestedPayloads::new(&filter, floor.as_slice()).unwrap()
 }
 

@@ -23,7 +23,7 @@ use rhio_core::log::total::Total;
 use rhio_core::sources::loss_bounds::LossBounds;
 use rhio_core::subject::Filter;
 use rhio_core::wire::batch::{Batch, Slot};
-use rhio_core::wire::pull::{Floor, Pull, Want};
+use rhio_core::wire::pull::{Pull, Want, Watermark};
 
 mod cursor;
 mod losses;
@@ -89,7 +89,7 @@ pub struct Applier {
     filter: Filter,
     /// The filter covers the log's filter.
     covers_log: bool,
-    watermarks: Vec<Floor>,
+    watermarks: Vec<Watermark>,
     durable: Cursor,
     found: FoundRecords,
     last_found: Option<Position>,
@@ -118,7 +118,7 @@ impl Applier {
     pub fn new(
         origin: (PublicKey, LogId, Filter),
         filter: Filter,
-        watermarks: Vec<Floor>,
+        watermarks: Vec<Watermark>,
         durable: Cursor,
         found: FoundRecords,
     ) -> Self {
@@ -160,7 +160,7 @@ impl Applier {
             log: self.chain.log(),
             next: self.chain.next(),
             held: self.chain.head().map(|head| head.hash),
-            want: Want::Messages { filter: self.filter.clone(), floors: self.watermarks.clone() },
+            want: Want::Messages { filter: self.filter.clone(), watermarks: self.watermarks.clone() },
         }
     }
 
@@ -251,7 +251,7 @@ impl Applier {
         let (lost, unclear) =
             if self.covers_log { (missing, unclear) } else { (Lost::default(), missing.plus(unclear)) };
         let is_history = Some(operation.seq()) <= self.history;
-        let unclear = if is_history { Lost { unsealed: 0, unfetched: 0, ..unclear } } else { unclear };
+        let unclear = if is_history { Lost { unsigned: 0, unfetched: 0, ..unclear } } else { unclear };
         self.chain.advance(&operation);
         self.through = operation.through();
         self.staged_bytes += bytes;
@@ -279,8 +279,8 @@ impl Applier {
         // The author's counts of pruned and unsigned messages cannot be verified.
         let pruned = if self.is_replicated(first) { 0 } else { operation.before().since(self.chain.total()).items };
         let reported = self.losses(operation);
-        let certain = Lost { unsealed: reported.gone, unfetched: pruned, unreplicable: reported.unreplicable };
-        self.pending.record(first.seq, certain, Lost { unsealed: reported.unclear, ..Lost::default() });
+        let certain = Lost { unsigned: reported.gone, unfetched: pruned, unreplicable: reported.unreplicable };
+        self.pending.record(first.seq, certain, Lost { unsigned: reported.unclear, ..Lost::default() });
         for seq in gone {
             self.pending.record(seq, Lost { unfetched: 1, ..Lost::default() }, Lost::default());
         }

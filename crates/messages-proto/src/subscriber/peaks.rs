@@ -2,7 +2,7 @@
 
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 
 use super::resume::Copies;
 use crate::identity::peaks;
@@ -19,7 +19,7 @@ pub async fn watermarks<C: StoredPeaks>(
     copies: &C,
     known: &[LogDescriptor],
     log: &LogDescriptor,
-) -> Result<Vec<Floor>, C::Error> {
+) -> Result<Vec<Watermark>, C::Error> {
     let mut watermarks = Vec::new();
     for other in known {
         let is_related = other != log && other.same_origin(log);
@@ -28,7 +28,7 @@ pub async fn watermarks<C: StoredPeaks>(
             && let Some(last) = copies.last(other).await?
         {
             let positions = peaks::watermarks(&stored, last.cursor.through);
-            watermarks.extend(positions.map(|through| Floor { filter: filter.clone(), through }));
+            watermarks.extend(positions.map(|through| Watermark { filter: filter.clone(), through }));
         }
     }
     Ok(watermarks)

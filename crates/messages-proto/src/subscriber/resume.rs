@@ -16,7 +16,7 @@ use rhio_core::id::{LocalSeq, OpSeq, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
 use rhio_core::subject::Filter;
-use rhio_core::wire::pull::{Floor, MAX_FLOORS};
+use rhio_core::wire::pull::{MAX_WATERMARKS, Watermark};
 use rhio_core::wire::state::LogState;
 
 use super::applier::{Cursor, EarlyRecords, FoundRecords};
@@ -105,7 +105,7 @@ pub trait LocalStream {
         &self,
         log: &LogDescriptor,
         after: LocalSeq,
-        watermarks: &[Floor],
+        watermarks: &[Watermark],
     ) -> impl Future<Output = Result<(FoundRecords, Option<Position>), Self::Error>>;
 
     /// Waits until the server has stored the messages that it has received.
@@ -155,7 +155,7 @@ pub struct ResumePoint {
     /// The destination's uncommitted records.
     pub found: FoundRecords,
     /// Watermarks for the records that were already replicated.
-    pub floors: Vec<Floor>,
+    pub watermarks: Vec<Watermark>,
     /// Upper bound on newly detected destination losses from earlier stream incarnations, which the author cannot
     /// resend. Each loss is reported once.
     pub bygone: u64,
@@ -175,7 +175,7 @@ struct Reconciled {
 
 /// The combined progress of the other logs that cover the same messages.
 struct RelatedLogs {
-    watermarks: Vec<Floor>,
+    watermarks: Vec<Watermark>,
     /// The furthest source position.
     through: Position,
     /// The highest destination sequence.
@@ -190,7 +190,7 @@ struct EarlierProgress<'a, C> {
     log: &'a LogDescriptor,
     reconciled: Reconciled,
     /// Its watermark, narrowed to the subjects of the current subscription and log.
-    watermark: Floor,
+    watermark: Watermark,
     /// It also replicated subjects outside that watermark.
     is_part: bool,
     /// It excluded subjects that are wanted now.
@@ -199,8 +199,8 @@ struct EarlierProgress<'a, C> {
 
 impl<C> EarlierProgress<'_, C> {
     /// Whether a subscription with these watermarks, at destination sequence `local`, covers this progress.
-    fn is_within(&self, watermarks: &[Floor], local: LocalSeq) -> bool {
-        let Floor { filter, through } = &self.watermark;
+    fn is_within(&self, watermarks: &[Watermark], local: LocalSeq) -> bool {
+        let Watermark { filter, through } = &self.watermark;
         self.reconciled.cursor.local <= local && watermarks.iter().any(|watermark| watermark.covers(*through, filter))
     }
 }
@@ -331,8 +331,8 @@ where
 
     let mut watermarks = others.watermarks;
     let own = descriptor.filter().filter(|_| cursor.head.is_some());
-    let own = own.map(|filter| Floor { filter: filter.clone(), through: cursor.through });
-    let mut held: Vec<Floor> = watermarks.iter().cloned().chain(own).collect();
+    let own = own.map(|filter| Watermark { filter: filter.clone(), through: cursor.through });
+    let mut held: Vec<Watermark> = watermarks.iter().cloned().chain(own).collect();
     let ahead = retire_covered(inherited, &held, cursor.local).await?;
     // Each writer's uncommitted records follow its own checkpoint, so scan from the earliest.
     let ends = ahead.iter().map(|copy| copy.reconciled.cursor.local);
@@ -358,7 +358,7 @@ where
         }
         _ => is_reset,
     };
-    watermarks = watermarks.split_off(watermarks.len().saturating_sub(MAX_FLOORS - 1));
+    watermarks = watermarks.split_off(watermarks.len().saturating_sub(MAX_WATERMARKS - 1));
     // A record beyond the lost commit was written after a restore, and says nothing about those before it.
     if let Some(first) = first.filter(|first| reconciled.lost.is_none_or(|lost| !is_before(lost, *first)))
         && let Some(filter) = written_under(&ahead, descriptor, first)
@@ -368,7 +368,7 @@ where
     {
         // The records up to there were stored and have expired or been consumed since. If nothing was removed there, they
         // were rejected, dropped, or written to an earlier incarnation of the stream, and must be written again.
-        watermarks.push(Floor { filter: filter.clone(), through });
+        watermarks.push(Watermark { filter: filter.clone(), through });
         found.presumed_start = is_reset.then_some(first);
     }
     if let Some(start) = early_start(local, descriptor, &all, &held, after).await? {
@@ -383,7 +383,7 @@ where
         found = found.without_deletes();
     }
     let bygone = reconcile_past_incarnations(copies, local, descriptor, &all).await?;
-    Ok(ResumePoint { cursor, state_seq: reconciled.state_seq, found, floors: watermarks, bygone })
+    Ok(ResumePoint { cursor, state_seq: reconciled.state_seq, found, watermarks, bygone })
 }
 
 /// Where uncommitted records may start that a late write has left before `after`. `held` covers the committed ones.
@@ -391,7 +391,7 @@ async fn early_start<L: LocalStream>(
     local: &L,
     descriptor: &LogDescriptor,
     all: &[LogDescriptor],
-    held: &[Floor],
+    held: &[Watermark],
     after: LocalSeq,
 ) -> Result<Option<LocalSeq>, L::Error> {
     let mut filters = Vec::new();
@@ -493,7 +493,7 @@ async fn reconcile_related<C: Copies, L: LocalStream<Error = C::Error>>(
             found.is_empty = false;
             found.through = furthest(found.through, cursor.through);
             found.local = found.local.max(cursor.local);
-            let watermark = |filter: &Filter| Floor { filter: filter.clone(), through: cursor.through };
+            let watermark = |filter: &Filter| Watermark { filter: filter.clone(), through: cursor.through };
             found.watermarks.extend(other.filter().map(watermark));
         }
     }
@@ -518,7 +518,7 @@ async fn reconcile_earlier<'a, C: Copies, L: LocalStream<Error = C::Error>>(
             if reconciled.cursor.head.is_some() {
                 *limit = furthest(*limit, reconciled.cursor.through);
                 let is_part = subscription.is_wider || both.is_some_and(|both| !filter.covers(&both));
-                let watermark = Floor { filter, through: reconciled.cursor.through };
+                let watermark = Watermark { filter, through: reconciled.cursor.through };
                 let copies = &subscription.copies;
                 let is_narrower = subscription.is_narrower;
                 inherited.push(EarlierProgress { copies, log, reconciled, watermark, is_part, is_narrower });
@@ -532,7 +532,7 @@ async fn reconcile_earlier<'a, C: Copies, L: LocalStream<Error = C::Error>>(
 /// its last commit, in case its other subjects are subscribed to again.
 async fn retire_covered<'a, C: Copies>(
     inherited: Vec<EarlierProgress<'a, C>>,
-    watermarks: &[Floor],
+    watermarks: &[Watermark],
     local: LocalSeq,
 ) -> Result<Vec<EarlierProgress<'a, C>>, C::Error> {
     let mut ahead: Vec<EarlierProgress<'a, C>> = Vec::new();
@@ -571,7 +571,7 @@ async fn find<L: LocalStream>(
     local: &L,
     log: &LogDescriptor,
     after: LocalSeq,
-    watermarks: &[Floor],
+    watermarks: &[Watermark],
     interrupted: bool,
 ) -> Result<(FoundRecords, Option<Position>), L::Error> {
     let mut found = local.find(log, after, watermarks).await?;

@@ -93,7 +93,7 @@ async fn serve(cx: Arc<Context>, peer: PublicKey, request: Request) -> Option<Re
 async fn respond(cx: &Context, peer: &PublicKey, request: &Request) -> Result<Response> {
     let started = Instant::now();
     let mut readable = cx.registry.publications();
-    readable.retain(|it| it.stream == request.stream && it.readership.admits(peer));
+    readable.retain(|it| it.stream == request.stream && it.access_list.admits(peer));
     let is_shared = is_jetstream_name(&request.consumer)
         && readable.iter().any(|it| it.consumers_for(peer).matches(&request.consumer));
     ensure!(is_shared, "the consumer is not shared");

@@ -133,9 +133,9 @@ fn admit(cx: &Context, peer: &PublicKey, request: &Request) -> Option<Arc<Public
     let live = publication.logs().borrow().live.clone();
     let is_live = live.is_some_and(|live| live.log == request.log && !live.source.is_queue());
     let shares_consumers = cx.registry.publications().iter().any(|other| {
-        other.stream == publication.stream && other.readership.admits(peer) && !other.consumers_for(peer).is_empty()
+        other.stream == publication.stream && other.access_list.admits(peer) && !other.consumers_for(peer).is_empty()
     });
-    (is_live && shares_consumers && publication.readership.admits(peer)).then_some(publication)
+    (is_live && shares_consumers && publication.access_list.admits(peer)).then_some(publication)
 }
 
 /// Fills in `locations` from headers only. It may be cancelled anywhere: the next request resumes indexing.

@@ -64,7 +64,7 @@ async fn maintain(cx: &Context, publication: &Publication) {
         let grant = match terms {
             Some(terms) => issuer.issue(&cx.replication, terms),
             // A removed subscriber must lose access at replicas too, even while NATS is unreachable.
-            None => issuer.amend(&cx.replication, publication.grant(), &publication.readership.allowed()),
+            None => issuer.amend(&cx.replication, publication.grant(), &publication.access_list.allowed()),
         };
         if let Some(grant) = grant {
             publication.set_grant(grant);
@@ -118,7 +118,7 @@ async fn terms(
         all.push(log_terms(cx, &closed.descriptor, Some(closed.head), from, to).await?);
     }
     all.push(log_terms(cx, &live.descriptor, None, first, SourceSeq(u64::MAX)).await?);
-    Ok(Terms { readers: publication.readership.allowed(), logs: all })
+    Ok(Terms { readers: publication.access_list.allowed(), logs: all })
 }
 
 /// The last record of a closed log that the source has not lost in a rollback. `Forgotten` reports such a loss.

@@ -129,7 +129,7 @@ impl StrandedCheck {
         logs.retain(|(log, _)| log.same_origin(&live.descriptor));
         logs.push((&live.descriptor, head));
         for (log, head) in logs {
-            let is_admitted = |receipt: &Receipt| publication.readership.admits(&receipt.signer());
+            let is_admitted = |receipt: &Receipt| publication.access_list.admits(&receipt.signer());
             // A receipt must match the log. One beyond its `head` counts only for a closed log: any but `live`.
             let state = if log.id() == live.log { LogState::Live } else { LogState::Closed };
             let receipts = ChainCheck::default().receipts(&cx.replication, log.id(), head, state, is_admitted).await?;

@@ -176,13 +176,13 @@ async fn has_revoked_access(cx: &Context, publication: &Publication) -> bool {
         return true;
     }
     let previous_grant = cx.replication.grants.get(cx.me, Offer::Messages { stream, filter }.name());
-    previous_grant.is_some_and(|grant| !grant.statement().admission.is_kept_by(&publication.readership.allowed()))
+    previous_grant.is_some_and(|grant| !grant.statement().admission.is_kept_by(&publication.access_list.allowed()))
 }
 
 /// The known peers that may read the publication.
 pub(super) fn subscribers(cx: &Context, publication: &Publication) -> impl Iterator<Item = PublicKey> {
     let peers = cx.replication.links.configured_peers();
-    peers.into_iter().filter(|peer| *peer != cx.me && publication.readership.admits(peer))
+    peers.into_iter().filter(|peer| *peer != cx.me && publication.access_list.admits(peer))
 }
 
 /// Requests from every subscriber the operations that this node has signed and lost, and appends them again. Returns
@@ -190,7 +190,7 @@ pub(super) fn subscribers(cx: &Context, publication: &Publication) -> impl Itera
 pub(super) async fn reclaim(cx: &Context, publication: &Publication, log: &mut KnownLog) -> Result<bool, PublishError> {
     let subscribers: Vec<PublicKey> = subscribers(cx, publication).collect();
     // Unlisted and removed subscribers cannot be queried, and may have operations that were lost here.
-    let mut all_responded = !publication.readership.is_open() && !has_revoked_access(cx, publication).await;
+    let mut all_responded = !publication.access_list.is_open() && !has_revoked_access(cx, publication).await;
     let links: Vec<_> = futures_util::future::join_all(subscribers.iter().map(|peer| async move {
         (*peer, tokio::time::timeout(CONNECT_TIMEOUT, cx.replication.links.connect(peer)).await.ok())
     }))

@@ -69,7 +69,7 @@ impl RedirectCheck {
                 replicas = replicas.len(),
                 "publication is at 'max_direct'; redirected a subscriber to replicas"
             );
-            introduce(&cx.replication, incoming, &publication.readership, &replicas, &mut Introduced::new()).await?;
+            introduce(&cx.replication, incoming, &publication.access_list, &replicas, &mut Introduced::new()).await?;
             let advertisements =
                 cx.replication.gossip.advertiser().map(|all| all.best_replicas(log, |by, _| replicas.contains(by)));
             for advertisement in advertisements.unwrap_or_default() {
@@ -94,10 +94,10 @@ fn replicas(
     // A work-queue or interest stream deletes a message once its direct subscribers have it.
     let live = publication.logs().borrow().live.clone().filter(|live| !live.source.is_queue())?;
     let whole = live.progress().borrow().tail.total;
-    let readership = &publication.readership;
-    let readers = candidates(&cx.replication, readership, live.log, |other, advertised| {
+    let access_list = &publication.access_list;
+    let readers = candidates(&cx.replication, access_list, live.log, |other, advertised| {
         // A reader qualifies if it subscribes to all of these subjects, and advertises nearly the `whole` log.
-        let covers = [filter, &publication.filter].into_iter().any(|wanted| readership.covers(&other.peer, wanted));
+        let covers = [filter, &publication.filter].into_iter().any(|wanted| access_list.covers(&other.peer, wanted));
         if covers { ReplicaCoverage::of_stream(advertised, whole) } else { ReplicaCoverage::Lacking }
     });
     let is_granted = publication.grant().is_some_and(|grant| grant.statement().admits(&subscriber, now_millis()));

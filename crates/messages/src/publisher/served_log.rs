@@ -20,7 +20,7 @@ use rhio_core::log::session::Mismatch;
 use rhio_core::log::tail::Tail;
 use rhio_core::subject::Filter;
 use rhio_core::wire::select::{Selected, Selection};
-use rhio_core::wire::{CloseCode, Floor, encode_batch_chunks};
+use rhio_core::wire::{CloseCode, Watermark, encode_batch_chunks};
 use rhio_messages_proto::queue::LogOffset;
 use rhio_messages_proto::queue::sent::RequestedPayloads;
 use rhio_nats::lease::Lease;
@@ -28,7 +28,7 @@ use rhio_nats::sink::forwarded::{ForwardedReader, ForwardedRecords};
 use rhio_nats::source::{History, SourceError, SourceStream};
 use rhio_nats::state::LogSubject;
 use rhio_net::Incoming;
-use rhio_replication::server::readership::Readership;
+use rhio_replication::server::access_list::AccessList;
 use rhio_replication::server::{
     self, CATCH_UP_PRIORITY, EncodedBatch, LogAccess, LogRequest, PreparedBatch, ServedLog,
 };
@@ -85,7 +85,7 @@ struct MessagePull {
     next: OpSeq,
     filter: Filter,
     /// The watermarks up to which it has the records from earlier logs.
-    floors: Vec<Floor>,
+    watermarks: Vec<Watermark>,
 }
 
 pub fn serve<'a>(
@@ -94,11 +94,11 @@ pub fn serve<'a>(
     request: &'a LogRequest,
     publication: Arc<Publication>,
     filter: Filter,
-    floors: Vec<Floor>,
+    watermarks: Vec<Watermark>,
 ) -> BoxFuture<'a, Result<(), SessionError>> {
     Box::pin(async move {
         let LogRequest { log, next, .. } = *request;
-        let pull = MessagePull { peer: incoming.peer, log, next, filter, floors };
+        let pull = MessagePull { peer: incoming.peer, log, next, filter, watermarks };
         let source = ServedMessages::open(cx, publication, pull).await?;
         server::serve(&cx.replication, incoming, request, &source).await
     })
@@ -156,11 +156,11 @@ async fn open_closed<'a>(
 impl ServedMessages {
     /// Opens one of the publication's logs for a pull. Fails if the publication no longer has the log.
     async fn open(cx: &Context, publication: Arc<Publication>, pull: MessagePull) -> Result<Self, SessionError> {
-        let MessagePull { peer, log, next, filter, floors } = pull;
+        let MessagePull { peer, log, next, filter, watermarks } = pull;
         let logs = publication.logs().borrow().clone();
-        let is_new = next == OpSeq(0) && floors.is_empty();
+        let is_new = next == OpSeq(0) && watermarks.is_empty();
         let is_shared = publication.is_shared();
-        let wanted = RequestedPayloads::new(&filter, &floors);
+        let wanted = RequestedPayloads::new(&filter, &watermarks);
         // Messages leave by design if newer ones replace them, or if another subscriber may take them from a queue.
         let removes = |source: &SourceStream| source.info().replaces || source.is_queue() && is_shared;
         let live = logs.live.clone().filter(|live| live.log == log);
@@ -185,7 +185,7 @@ impl ServedMessages {
             epoch: descriptor.epoch,
             subject: cx.state.own_subject(log),
             filter: covered.clone(),
-            selection: Selection::new(filter, floors, covered),
+            selection: Selection::new(filter, watermarks, covered),
             signer: (!cx.replication.forwarding.valid_for.is_zero()).then(|| cx.key.clone()),
             traces: cx.traces.clone(),
             lease: cx.lease.clone(),
@@ -278,8 +278,8 @@ impl LogAccess for ServedMessages {
         &self.publication.status
     }
 
-    fn readership(&self) -> &Readership {
-        &self.publication.readership
+    fn access_list(&self) -> &AccessList {
+        &self.publication.access_list
     }
 
     fn subject(&self) -> &LogSubject {

@@ -205,7 +205,7 @@ impl StreamWait {
                 let sequences = read.sequences.within(0..end);
                 end = sequences.bounds().map_or(end, |(first, _)| first);
                 let is_wanted = |of: &Receipt| {
-                    nodes.contains(&of.signer()) && publication.readership.admits(&of.signer()) && audits.admits(of)
+                    nodes.contains(&of.signer()) && publication.access_list.admits(&of.signer()) && audits.admits(of)
                 };
                 let state = if log == live.log { LogState::Live } else { LogState::Closed };
                 for receipt in self.chain.receipts(&cx.replication, log, tail.head, state, is_wanted).await? {

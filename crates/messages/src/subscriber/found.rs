@@ -3,7 +3,7 @@
 use rhio_core::id::LocalSeq;
 use rhio_core::log::record::Position;
 use rhio_core::subject::Filter;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 use rhio_messages_proto::subscriber::applier::FoundRecords;
 use rhio_nats::sink::{Sink, SinkError};
 
@@ -14,7 +14,7 @@ pub async fn find_records(
     covered: &Filter,
     incarnation: &str,
     after: LocalSeq,
-    watermarks: &[Floor],
+    watermarks: &[Watermark],
 ) -> Result<(FoundRecords, Option<Position>), SinkError> {
     let mut found = FoundRecords::default();
     let mut first = None;

@@ -1,6 +1,6 @@
 //! Reads a peer's signed log to compare it with the destination stream, without acknowledging anything.
 //!
-//! A manifest lists the source positions and digests of an operation's records. The pull's watermarks (`floors`) say up
+//! A manifest lists the source positions and digests of an operation's records. The pull's watermarks (`watermarks`) say up
 //! to where no payloads are wanted. By default they cover the whole log.
 
 use std::time::Duration;
@@ -11,7 +11,7 @@ use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
 use rhio_core::subject::Filter;
 use rhio_core::wire::violation::Violation;
-use rhio_core::wire::{Batch, CloseCode, Floor, Frame, Pull, Slot, Want};
+use rhio_core::wire::{Batch, CloseCode, Frame, Pull, Slot, Want, Watermark};
 use rhio_net::connection::Connection;
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 use rhio_replication::client;
@@ -32,7 +32,7 @@ pub struct ManifestReader<'a> {
     connection: &'a Connection,
     descriptor: LogDescriptor,
     filter: &'a Filter,
-    floors: Vec<Floor>,
+    watermarks: Vec<Watermark>,
     head: Option<Head>,
     /// The open pull.
     page: Option<(FrameWriter, FrameReader)>,
@@ -42,13 +42,13 @@ impl<'a> ManifestReader<'a> {
     /// Starts after the operation `head`.
     pub fn new(connection: &'a Connection, descriptor: &LogDescriptor, filter: &'a Filter, head: Option<Head>) -> Self {
         let everything = Position { seq: SourceSeq(u64::MAX), time: u64::MAX };
-        let floors = vec![Floor { filter: filter.clone(), through: everything }];
-        Self { connection, descriptor: descriptor.clone(), filter, floors, head, page: None }
+        let watermarks = vec![Watermark { filter: filter.clone(), through: everything }];
+        Self { connection, descriptor: descriptor.clone(), filter, watermarks, head, page: None }
     }
 
     /// Also requests the payloads that these watermarks do not cover.
-    pub fn with_payloads_above(self, floors: Vec<Floor>) -> Self {
-        Self { floors, ..self }
+    pub fn with_payloads_above(self, watermarks: Vec<Watermark>) -> Self {
+        Self { watermarks, ..self }
     }
 
     /// The next operation. With a `grace` period, `None` when none arrives within it; without, one is expected.
@@ -82,7 +82,7 @@ impl<'a> ManifestReader<'a> {
     }
 
     fn pull(&self, next: OpSeq) -> Pull {
-        let want = Want::Messages { filter: self.filter.clone(), floors: self.floors.clone() };
+        let want = Want::Messages { filter: self.filter.clone(), watermarks: self.watermarks.clone() };
         Pull { log: self.descriptor.id(), next, held: self.head.map(|head| head.hash), want }
     }
 }

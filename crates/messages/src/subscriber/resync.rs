@@ -12,7 +12,7 @@ use rhio_core::id::{LocalSeq, OpSeq, SourceSeq};
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
 use rhio_core::subject::Filter;
-use rhio_core::wire::{Floor, LogState};
+use rhio_core::wire::{LogState, Watermark};
 use rhio_messages_proto::identity::index::DestinationIndex;
 use rhio_messages_proto::identity::source::precedes;
 use rhio_messages_proto::subscriber::applier::{Applier, Cursor, FoundRecords, Write};
@@ -65,7 +65,7 @@ struct Resync<'a> {
     /// What still fits into the destination without evicting newer messages.
     budget: BackfillBudget,
     /// The source positions up to which `start` and the destination's `max_age` exclude messages.
-    floors: Vec<Floor>,
+    watermarks: Vec<Watermark>,
     /// Recognises the messages that the earlier rhio implementation has delivered. They are not in the index.
     delivered: OriginalDeliveries,
     original: original::Target<'a>,
@@ -117,8 +117,8 @@ pub fn run<'a>(
         let (index, retained) = index_destination(&sink, &subscription.local_filter).await?;
         let budget = BackfillBudget::new(retained, now_nanos());
         let expired = budget.not_before.checked_sub(1).map(|time| Position { seq: SourceSeq(u64::MAX), time });
-        let floor = |through| Floor { filter: subscription.filter.clone(), through };
-        let floors = target.start.into_iter().chain(expired).map(floor).collect();
+        let floor = |through| Watermark { filter: subscription.filter.clone(), through };
+        let watermarks = target.start.into_iter().chain(expired).map(floor).collect();
         let writer = StreamWriter::new(cx, subscription, log, sink, exclusive, retry, Purpose::Resync);
         let original = original::Target {
             cx,
@@ -138,7 +138,7 @@ pub fn run<'a>(
             writer,
             index,
             budget,
-            floors,
+            watermarks,
             delivered: OriginalDeliveries::default(),
             original,
             preempted,
@@ -227,7 +227,7 @@ impl Resync<'_> {
         let filter = &self.subscription.local_filter;
         let read = |first: LocalSeq, last: LocalSeq| sink.read_headers(filter, first, last);
         for (index, record) in operation.records().iter().enumerate() {
-            let is_excluded = self.floors.iter().any(|floor| precedes(record.position, floor.through));
+            let is_excluded = self.watermarks.iter().any(|floor| precedes(record.position, floor.through));
             if !is_excluded && find_by_position(&mut self.index, record.position, &read, |_| 0).await?.is_none() {
                 missing.push(index);
             }
@@ -246,8 +246,8 @@ impl Resync<'_> {
         let chain = (subscription.author, gap.log(), filter);
         // `watermarks` exclude the messages that overlapping subscriptions write. The applier verifies each batch
         // against the log. Its commits below only advance it in memory, and are never stored.
-        let floors = self.floors.iter().cloned().chain(subscription.scope.watermarks()).collect();
-        let mut applier = Applier::new(chain, subscription.filter.clone(), floors, cursor, FoundRecords::default());
+        let watermarks = self.watermarks.iter().cloned().chain(subscription.scope.watermarks()).collect();
+        let mut applier = Applier::new(chain, subscription.filter.clone(), watermarks, cursor, FoundRecords::default());
         let (mut acks, mut reader) = client::pull::<ApplyError>(connection, applier.pull(), None).await?;
         let mut needed_at = 0;
         loop {

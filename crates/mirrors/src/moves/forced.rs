@@ -6,7 +6,7 @@ use rhio_core::mirrors::content::upstream_position;
 use rhio_nats::mirror::contents;
 use rhio_nats::mirror::stream::{Config, Description};
 
-use super::rules::{self, Obstacle};
+use super::rules::{self, UnsupportedSetting};
 use crate::context::Context;
 use crate::error::Error;
 use crate::mirror::Mirror;
@@ -16,7 +16,7 @@ use crate::subscriber::local;
 /// How many of a stream's last sequences are searched first for a sourced message, and the factor by which that grows.
 const FIRST_WINDOW: u64 = 256;
 const WINDOW_GROWTH: u64 = 16;
-const AHEAD: Obstacle = Obstacle {
+const AHEAD: UnsupportedSetting = UnsupportedSetting {
     setting: "sources",
     reason: "it is ahead of an upstream stream here, so NATS would skip that stream's next messages",
 };

@@ -39,19 +39,19 @@ impl From<Error> for Refusal {
 
 /// A setting of the source that a promoted stream cannot have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Obstacle {
+pub struct UnsupportedSetting {
     pub setting: &'static str,
     pub reason: &'static str,
 }
 
-impl Obstacle {
+impl UnsupportedSetting {
     pub fn gap(self) -> String {
         format!("{}; add the stream to 'exclude', and create it here after the move", self.reason)
     }
 }
 
 /// The source is untrusted, so it gets no subject through which it could reach an API of NATS or rhio.
-pub fn obstacles(source: &Description, inbox_prefix: &str) -> Vec<Obstacle> {
+pub fn obstacles(source: &Description, inbox_prefix: &str) -> Vec<UnsupportedSetting> {
     let has = |setting: &str| source.config.get(setting).is_some_and(|value| !is_unset(value));
     let is_reserved = |subject: &Filter| {
         matches!(capture::derive("", std::slice::from_ref(subject), inbox_prefix), Err(SubjectsError::Reserved(_)))
@@ -76,11 +76,19 @@ pub fn obstacles(source: &Description, inbox_prefix: &str) -> Vec<Obstacle> {
             "it republishes to subjects of NATS or rhio",
         ),
     ];
-    all.into_iter().filter(|(_, is_met, _)| *is_met).map(|(setting, _, reason)| Obstacle { setting, reason }).collect()
+    all.into_iter()
+        .filter(|(_, is_met, _)| *is_met)
+        .map(|(setting, _, reason)| UnsupportedSetting { setting, reason })
+        .collect()
 }
 
 /// The source's configuration, without its obstacles and with the operator's overrides.
-pub fn promoted(source: &Description, local: &Description, overrides: &Overrides, obstacles: &[Obstacle]) -> Config {
+pub fn promoted(
+    source: &Description,
+    local: &Description,
+    overrides: &Overrides,
+    obstacles: &[UnsupportedSetting],
+) -> Config {
     let mut config = source.config.clone();
     config.retain(|key, _| obstacles.iter().all(|obstacle| obstacle.setting != key));
     config.insert("name".to_owned(), local.text("name").into());

@@ -60,7 +60,7 @@ async fn serve_open(cx: &Context, incoming: &mut Incoming) -> Result<(), Session
     let Request::Open { stream, nonce, with_consumers } = opening else { return Err(StreamError::Unexpected.into()) };
     // The refusal does not disclose whether the stream exists.
     let publication = cx.registry.readable(&stream, peer).ok_or(SessionError::Refused(CloseCode::Refused))?;
-    let _reading = publication.readership.register(*peer, None);
+    let _reading = publication.access_list.register(*peer, None);
     publication.withdraw(peer);
     let mut session = Session {
         cx,
@@ -257,7 +257,7 @@ impl Session<'_> {
     }
 
     fn require_access(&self) -> Result<(), End> {
-        let is_admitted = self.publication.readership.admits(&self.peer);
+        let is_admitted = self.publication.access_list.admits(&self.peer);
         if is_admitted { Ok(()) } else { Err(End::Peer(SessionError::Refused(CloseCode::Refused))) }
     }
 

@@ -9,12 +9,13 @@
 //! | `receipts` | tells the author how far the mirror is complete |
 //! | `comparison` | compares all messages by digest |
 //! | `replace` | keeps a mirror's messages in another stream, so that it can be created again |
-//! | `succession`, `standdown` | decide whether a demoted stream gives way to a mirror, and replace it |
+//! | `succession`, `demotion` | decide whether a demoted stream gives way to a mirror, and replace it |
 //! | `refill` | fills that mirror from the site's own copy |
 
 pub(crate) mod author;
 pub(crate) mod comparison;
 pub(crate) mod consumers;
+mod demotion;
 mod feeder;
 mod feeding;
 mod following;
@@ -26,6 +27,5 @@ pub(crate) mod removals;
 mod replace;
 mod session;
 pub(crate) mod source_config;
-mod standdown;
 mod succession;
 pub mod worker;

@@ -5,7 +5,7 @@
 use crate::wire::Role;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Duty {
+pub enum NextAction {
     /// A mirror replaces the local stream.
     Follow,
     /// The other site, or an operator's command, acts next.
@@ -18,15 +18,15 @@ pub enum Duty {
 }
 
 /// Each role is the one that its stream has for the other site.
-pub fn duty(local: Role, source: Role) -> Duty {
+pub fn next_action(local: Role, source: Role) -> NextAction {
     use Role::{Active, Demoted, HandedOver, Promoted, Provisional};
     match (local, source) {
-        (Demoted | HandedOver, Promoted) | (HandedOver, Active | Demoted) => Duty::Follow,
-        (Demoted | HandedOver, Provisional) | (Demoted, HandedOver) => Duty::Wait,
-        (Demoted, Active | Demoted) | (HandedOver, HandedOver) => Duty::NoSuccessor,
-        (Active | Promoted, HandedOver) | (Promoted, Demoted) => Duty::Wait,
-        (Active, Demoted) => Duty::Unrelated,
-        (Provisional, _) | (Active | Promoted, Active | Promoted | Provisional) => Duty::BothActive,
+        (Demoted | HandedOver, Promoted) | (HandedOver, Active | Demoted) => NextAction::Follow,
+        (Demoted | HandedOver, Provisional) | (Demoted, HandedOver) => NextAction::Wait,
+        (Demoted, Active | Demoted) | (HandedOver, HandedOver) => NextAction::NoSuccessor,
+        (Active | Promoted, HandedOver) | (Promoted, Demoted) => NextAction::Wait,
+        (Active, Demoted) => NextAction::Unrelated,
+        (Provisional, _) | (Active | Promoted, Active | Promoted | Provisional) => NextAction::BothActive,
     }
 }
 
@@ -39,9 +39,13 @@ mod tests {
     #[test]
     fn only_a_demoted_stream_gives_way_and_never_both() {
         for (local, source) in ROLES.into_iter().flat_map(|local| ROLES.map(|source| (local, source))) {
-            if duty(local, source) == Duty::Follow {
+            if next_action(local, source) == NextAction::Follow {
                 assert!(local.is_demoted() && source != Role::Provisional, "{local:?} follows {source:?}");
-                assert_ne!(duty(source, local), Duty::Follow, "{local:?} and {source:?} follow each other");
+                assert_ne!(
+                    next_action(source, local),
+                    NextAction::Follow,
+                    "{local:?} and {source:?} follow each other"
+                );
             }
         }
     }

@@ -17,7 +17,7 @@ use super::feeder::{self, Feeder};
 use super::feeding::{Feeding, report_position};
 use super::following::{Following, Repair};
 use super::session::Session;
-use super::{comparison, consumers, local, refill, removals, replace, source_config, standdown};
+use super::{comparison, consumers, demotion, local, refill, removals, replace, source_config};
 use crate::context::Context;
 use crate::error::Error;
 use crate::mirror::{Mirror, Resynced};
@@ -123,7 +123,7 @@ impl MirrorWorker {
         self.attach(local.as_ref());
         drop(starting);
         if let Some(local) = &local {
-            standdown::check_role(&cx, &mirror, local).await?;
+            demotion::check_role(&cx, &mirror, local).await?;
         }
         let requests = mirror.control.requests();
         let Some(_permit) = mirror.control.permit() else {
@@ -203,8 +203,8 @@ impl MirrorWorker {
     ) -> Result<(), Error> {
         let Self { cx, mirror, .. } = self;
         match local {
-            None if report.role == Role::Provisional => return Err(standdown::idle(mirror, report, updates).await),
-            Some(local) if local::author(local).is_none() => standdown::run(cx, mirror, local, report, updates).await?,
+            None if report.role == Role::Provisional => return Err(demotion::idle(mirror, report, updates).await),
+            Some(local) if local::author(local).is_none() => demotion::run(cx, mirror, local, report, updates).await?,
             _ => {}
         }
         mirror.set_idle(false);

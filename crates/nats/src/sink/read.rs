@@ -1,7 +1,7 @@
 //! Reads what the destination stream holds, so that a subscriber that restarts neither repeats nor skips a message, and
 //! deletes messages that are out of order.
 //!
-//! A header of each record names its position in the source stream, and that stream's incarnation. A [`Floor`] is the
+//! A header of each record names its position in the source stream, and that stream's incarnation. A [`Watermark`] is the
 //! watermark up to which an earlier log of the same author has delivered some subjects.
 
 use std::collections::{BTreeSet, HashMap};
@@ -11,7 +11,7 @@ use rhio_core::id::{LocalSeq, PublicKey};
 use rhio_core::jetstream::last_value::LastValue;
 use rhio_core::log::record::Position;
 use rhio_core::subject::Filter;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 
 use super::destination::Destination;
 use super::forwarded::source_position;
@@ -130,7 +130,7 @@ impl Sink {
         covered: &Filter,
         incarnation: &str,
         after: LocalSeq,
-        watermarks: &[Floor],
+        watermarks: &[Watermark],
         mut found: impl FnMut(&ScannedMessage, Position),
     ) -> Result<(), SinkError> {
         let destination = &self.destination;

@@ -56,7 +56,7 @@ impl Evidence {
         is_wanted: impl Fn(&Receipt) -> bool,
     ) -> Result<Self> {
         let mut nodes = rule.keys();
-        nodes.retain(|node| cx.replication.links.get(node).is_some() && publication.readership.admits(node));
+        nodes.retain(|node| cx.replication.links.get(node).is_some() && publication.access_list.admits(node));
         let counts = |receipt: &Receipt| nodes.contains(&receipt.signer()) && is_wanted(receipt);
         // The marks of earlier batches have extended the catalog.
         let head = publication.view().borrow().as_ref().filter(|now| now.log == view.log).and_then(|now| now.head);

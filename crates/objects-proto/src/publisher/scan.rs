@@ -183,7 +183,7 @@ impl ScanScheduler {
     pub fn hint(&mut self, key: ObjectKey) {
         match self.busy.contains(&key) {
             true => drop(self.hinted.insert(key)),
-            false => self.enqueue(ScanRequest::Glance(key)),
+            false => self.enqueue(ScanRequest::CheckKey(key)),
         }
     }
 
@@ -203,7 +203,7 @@ impl ScanScheduler {
     fn flush_hint(&mut self, key: &ObjectKey) {
         match self.busy.contains(key) {
             true => {}
-            false if self.hinted.remove(key) => self.enqueue(ScanRequest::Glance(key.clone())),
+            false if self.hinted.remove(key) => self.enqueue(ScanRequest::CheckKey(key.clone())),
             false => self.follow_up(key),
         }
     }

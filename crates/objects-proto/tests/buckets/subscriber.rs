@@ -215,7 +215,7 @@ impl Subscriber {
         assert!(!self.plan.progress().contains(entry), "{task:?} is settled");
         let last = self.received.iter().rposition(|entry| entry.key() == Some(key));
         match task {
-            Task::Land { put, before, .. } => {
+            Task::Store { put, before, .. } => {
                 assert_eq!(last, Some(entry as usize), "{task:?} is superseded");
                 assert_eq!(self.received[entry as usize], CatalogEntry::Put(put.clone()));
                 assert_ne!(self.certain.get(key), Some(put), "{task:?} is done already");
@@ -246,7 +246,7 @@ impl Subscriber {
         assert!(before.is_none_or(|before| before <= position), "{key} goes back from {before:?} to {position:?}");
         self.orphans.remove(key);
         match &flight.task {
-            Task::Land { put, .. } => {
+            Task::Store { put, .. } => {
                 self.tampered.remove(key);
                 let (hash, attributes) = identity(put);
                 self.bucket.insert(key.clone(), Object::Ours(hash, attributes));
@@ -288,7 +288,7 @@ impl Subscriber {
         let outcome = self.apply(flight);
         let key = flight.task.key();
         self.plan.settle(key, flight.task.entry(), outcome, self.now);
-        if let (true, Outcome::Done, Task::Land { put, .. }) = (current, outcome, &flight.task) {
+        if let (true, Outcome::Done, Task::Store { put, .. }) = (current, outcome, &flight.task) {
             self.certain.insert(key.clone(), put.clone());
         }
         if !self.plan.needs_older() && self.stored.len() > 1 {

@@ -54,9 +54,9 @@ impl FencedBucket {
         let entry = journal.begin(kind(key_id(&[key.as_str()]))).await;
         let unanswered = self.behavior().unanswered_writes;
         let result = self.as_leader(request).await;
-        // These errors may hide a lost response, so the request may still take effect. `NotAtOnce` asks for a multipart
+        // These errors may hide a lost response, so the request may still take effect. `NeedsMultipart` asks for a multipart
         // upload, and is also what a streamed PUT returns when its connection fails.
-        let is_unknown = matches!(result, Err(BucketError::Unavailable { .. } | BucketError::NotAtOnce(_)));
+        let is_unknown = matches!(result, Err(BucketError::Unavailable { .. } | BucketError::NeedsMultipart(_)));
         // A retry may have hidden a lost response too.
         if !is_unknown && self.behavior().unanswered_writes == unanswered {
             entry.resolve();
@@ -127,8 +127,8 @@ impl Bucket for FencedBucket {
         self.inner.read(key, version, range).await
     }
 
-    async fn can_relabel(&self, key: &ObjectKey) -> Result<bool, BucketError> {
-        self.inner.can_relabel(key).await
+    async fn can_update_metadata(&self, key: &ObjectKey) -> Result<bool, BucketError> {
+        self.inner.can_update_metadata(key).await
     }
 
     async fn obstructs(&self, key: &ObjectKey) -> Option<String> {

@@ -264,7 +264,7 @@ async fn respond(
     progress.done();
     // The cache drops the content once `readers` subscribers have all of it. Those beyond `max_direct` fetch from
     // replicas, and caching the content for them would delay the hashing of later objects.
-    let readers = publication.map_or(1, |it| it.readership.list().len().min(it.max_direct() as usize));
+    let readers = publication.map_or(1, |it| it.access_list.list().len().min(it.max_direct() as usize));
     if !is_user {
         cx.store.content_cache.sent(&request.hash, sent.content, readers);
     }
@@ -292,7 +292,7 @@ async fn await_catalogs(cx: &Context, publications: &[Arc<BucketPublication>], h
 async fn access_revoked(cx: &Context, peer: &PublicKey, location: &Location) {
     let bucket = location.bucket.name();
     let key = &location.key;
-    let admits = |it: Arc<BucketPublication>| it.readership.admits(peer) && it.filter.admits(key.as_str());
+    let admits = |it: Arc<BucketPublication>| it.access_list.admits(peer) && it.filter.admits(key.as_str());
     let is_reader = || cx.registry.publication(bucket).is_some_and(admits);
     while is_reader() || forwarder::admits(cx, peer, location) {
         tokio::time::sleep(ACCESS_CHECK_INTERVAL).await;
@@ -306,7 +306,7 @@ async fn find(
     hash: &BlobHash,
 ) -> Result<(Option<Arc<BucketPublication>>, Location), BlobError> {
     let admitted: Vec<Arc<BucketPublication>> =
-        cx.registry.publications().into_iter().filter(|publication| publication.readership.admits(peer)).collect();
+        cx.registry.publications().into_iter().filter(|publication| publication.access_list.admits(peer)).collect();
     await_catalogs(cx, &admitted, hash).await;
     let Some((publication, location)) = locate(&admitted, hash).await else {
         let is_known = admitted.iter().all(|publication| publication.has_inventory());

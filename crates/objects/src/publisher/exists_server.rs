@@ -27,7 +27,7 @@ pub fn serve(cx: &Context, incoming: Incoming) -> BoxFuture<'_, Result<(), Strea
         let Incoming { peer, mut writer, mut reader, .. } = incoming;
         let responding = async {
             let Request { bucket, key, epoch } = rpc::receive(&mut reader).await?;
-            let Some(publication) = cx.registry.publication(&bucket).filter(|it| it.readership.admits(&peer)) else {
+            let Some(publication) = cx.registry.publication(&bucket).filter(|it| it.access_list.admits(&peer)) else {
                 writer.reset(CloseCode::Refused);
                 return Ok(());
             };

@@ -31,7 +31,7 @@ async fn maintain(cx: &Context, publication: &BucketPublication) {
     let mut views = publication.view();
     loop {
         let epoch = views.borrow_and_update().as_ref().map(|view| view.descriptor.epoch);
-        let readers = publication.readership.allowed();
+        let readers = publication.access_list.allowed();
         // Keep the previous grant's epoch while the catalog is unavailable, or its new epoch is incomplete.
         let keeps_logs = epoch.is_none() || !publication.is_complete();
         let before = cx.replication.grants.get(cx.me, offer.name()).filter(|_| keeps_logs);

@@ -17,7 +17,7 @@ pub fn route(cx: Arc<Context>) -> Route {
 
 /// A refusal looks like any other failure, so it does not disclose whether the bucket exists.
 async fn serve(cx: Arc<Context>, peer: PublicKey, request: ListingRequest) -> Option<ListingResponse> {
-    let publication = cx.registry.publication(&request.bucket).filter(|found| found.readership.admits(&peer))?;
+    let publication = cx.registry.publication(&request.bucket).filter(|found| found.access_list.admits(&peer))?;
     let response = publication.poll_listing(request.ticket).await?;
     let is_done = matches!(response.state, ListingState::Published { .. });
     Some(match is_done && may_claim_replicas(&cx, &publication, peer) {

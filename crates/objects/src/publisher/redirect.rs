@@ -23,7 +23,7 @@ fn policy_input(
 ) -> Option<(RedirectRequest<'static>, impl Iterator<Item = ReplicaCandidate>)> {
     let (log, whole) = publication.view().borrow().as_ref().map(|view| (view.log, view.total))?;
     let is_granted = cx.replication.grants.admits_to(&reader, &cx.me, log, now_millis());
-    let readers = candidates(&cx.replication, &publication.readership, log, move |other, advertised| {
+    let readers = candidates(&cx.replication, &publication.access_list, log, move |other, advertised| {
         let age = other.since.elapsed().unwrap_or_default();
         ReplicaCoverage::of_bucket(advertised, whole, u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
     });
@@ -71,7 +71,7 @@ pub fn should_redirect(
 /// Handles a `Seek` frame for this node's own bucket, by which a redirected reader reports that no replica serves it.
 pub async fn fall_back(cx: &Context, incoming: Incoming, bucket: &str) {
     let peer = incoming.peer;
-    if let Some(publication) = cx.registry.publication(bucket).filter(|of| of.readership.admits(&peer)) {
+    if let Some(publication) = cx.registry.publication(bucket).filter(|of| of.access_list.admits(&peer)) {
         publication.redirects.with(|policy, now| policy.fall_back(peer, "", now));
         if cx.replication.log_throttle.should_log(peer, "fell back") {
             info!(

@@ -2,7 +2,7 @@
 //! the listings and the HEAD and GET requests; [`ScanScheduler`] compares them with the inventory of published objects.
 //!
 //! A commit marker is an object, such as `_SUCCESS`, that is published only after the data in its folder (its table),
-//! which gets a listing of its own. Of the requests, `Read` hashes an object, `Find` confirms a delete, `Glance`
+//! which gets a listing of its own. Of the requests, `Read` hashes an object, `Find` confirms a delete, `CheckKey`
 //! follows a notification, and `Witness` checks a known object to prove that the bucket is available.
 //!
 //! A bucket may be a local folder. If a drive in it was unmounted or swapped, `publication.folder` holds back the
@@ -150,7 +150,7 @@ impl Scanner {
         self.publication.inventory().failure().is_some() || self.scheduler.failure().is_some()
     }
 
-    /// Schedules a `Glance` at keys that may have changed, or a listing if too many keys are waiting. It skips rhio's
+    /// Schedules a `CheckKey` at keys that may have changed, or a listing if too many keys are waiting. It skips rhio's
     /// probe objects and backups. A key that is being imported or moved waits for the end of that.
     pub fn hint(&mut self, keys: impl IntoIterator<Item = ObjectKey>) {
         for key in keys.into_iter().filter(|key| !is_probe(key)) {
@@ -221,9 +221,9 @@ impl Scanner {
             let key = request.key();
             let is_tagged =
                 publication.inventory().get(key).is_some_and(|known| known.attributes().get(TAGS_ATTRIBUTE).is_some());
-            // A `Glance` can lead to a published delete too: that of a commit marker which it finds gone.
+            // A `CheckKey` can lead to a published delete too: that of a commit marker which it finds gone.
             let is_in_catalog = self.is_in_catalog(key);
-            let may_delete = matches!(request, ScanRequest::Find(_) | ScanRequest::Glance(_)) && is_in_catalog;
+            let may_delete = matches!(request, ScanRequest::Find(_) | ScanRequest::CheckKey(_)) && is_in_catalog;
             self.requests.spawn(async move {
                 // A delayed read gives up its slot. It ends with the file's current version, which is scheduled like a new one.
                 let (mut slot, sent) = match open_files.delay(&request).await {
@@ -240,7 +240,7 @@ impl Scanner {
                     stamping::await_refill(&publication).await;
                     let permit = match &sent {
                         ScanRequest::Read { seen, .. } => Some(cx.store.hashing_permit(seen.size).await),
-                        ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => None,
+                        ScanRequest::Find(_) | ScanRequest::CheckKey(_) | ScanRequest::Witness(_) => None,
                     };
                     let started = now_millis();
                     let began = Instant::now();
@@ -527,7 +527,7 @@ impl Scanner {
 
     fn on_result(&mut self, request: ScanRequest, result: Result<ScanResult, HashError>, started: u64) {
         let key = request.key();
-        if matches!((&request, &result), (ScanRequest::Glance(_), Ok(ScanResult::Gone))) && self.is_in_catalog(key) {
+        if matches!((&request, &result), (ScanRequest::CheckKey(_), Ok(ScanResult::Gone))) && self.is_in_catalog(key) {
             self.listings.on_deleted();
         }
         if self.publication.folder.holds_deletes() && !self.publication.status.is_waiting() {

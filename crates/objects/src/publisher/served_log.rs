@@ -12,7 +12,7 @@ use rhio_core::log::session::Mismatch;
 use rhio_core::wire::CloseCode;
 use rhio_nats::state::LogSubject;
 use rhio_net::Incoming;
-use rhio_replication::server::readership::Readership;
+use rhio_replication::server::access_list::AccessList;
 use rhio_replication::server::{
     self, EncodedBatch, LIVE_PRIORITY, LogAccess, LogRequest, PreparedBatch, ServedLog, without_payloads,
 };
@@ -43,7 +43,7 @@ pub fn serve<'a>(
     })
 }
 
-/// Tells the log server where the catalog is stored (`subject`), who may read it (`readership`), and how far it goes.
+/// Tells the log server where the catalog is stored (`subject`), who may read it (`access_list`), and how far it goes.
 impl LogAccess for ServedCatalog {
     type Watch = watch::Receiver<Option<CatalogEnd>>;
 
@@ -51,8 +51,8 @@ impl LogAccess for ServedCatalog {
         &self.publication.status
     }
 
-    fn readership(&self) -> &Readership {
-        &self.publication.readership
+    fn access_list(&self) -> &AccessList {
+        &self.publication.access_list
     }
 
     fn subject(&self) -> &LogSubject {

@@ -30,7 +30,7 @@ pub fn route(cx: Arc<Context>) -> Route {
 
 /// A refusal looks like any other failure, so it does not disclose whether the bucket exists.
 async fn serve(cx: Arc<Context>, peer: PublicKey, request: TagsRequest) -> Option<TagsResponse> {
-    let publication = cx.registry.publication(&request.bucket).filter(|found| found.readership.admits(&peer))?;
+    let publication = cx.registry.publication(&request.bucket).filter(|found| found.access_list.admits(&peer))?;
     if request.keys.len() > MAX_KEYS {
         return None;
     }

@@ -40,7 +40,7 @@ pub fn serve<'a>(cx: &'a Context, mut incoming: Incoming, bucket: &'a str) -> Bo
             return Ok(());
         }
         let publication = cx.registry.publication(bucket);
-        let Some(publication) = publication.filter(|publication| publication.readership.admits(&peer)) else {
+        let Some(publication) = publication.filter(|publication| publication.access_list.admits(&peer)) else {
             // A former reader gets the grants that end its access, or its right to forward the bucket.
             for grant in cx.replication.grants.revocations(&Interest::Bucket(bucket.to_owned()).into(), &peer) {
                 send(&mut incoming.writer, &Frame::Charter(grant.raw().clone())).await?;
@@ -65,7 +65,7 @@ pub fn serve<'a>(cx: &'a Context, mut incoming: Incoming, bucket: &'a str) -> Bo
             if is_replaced && sent_logs.as_ref().is_some_and(Vec::is_empty) {
                 return Ok(());
             }
-            if !publication.readership.admits(&peer) {
+            if !publication.access_list.admits(&peer) {
                 return refuse(cx, &mut incoming.writer, peer, bucket).await;
             }
             grants.borrow_and_update();
@@ -79,7 +79,7 @@ pub fn serve<'a>(cx: &'a Context, mut incoming: Incoming, bucket: &'a str) -> Bo
                 let mut replicas = redirect::replicas(cx, &publication, peer);
                 replicas.truncate(MAX_REFERRED);
                 // Tells the reader how to reach these replicas. `introduced` records what it has been sent already.
-                introduce(&cx.replication, &mut incoming, &publication.readership, &replicas, &mut introduced).await?;
+                introduce(&cx.replication, &mut incoming, &publication.access_list, &replicas, &mut introduced).await?;
                 if replicas != referred {
                     if referred.is_empty() {
                         info!(
@@ -157,7 +157,7 @@ fn is_just_unpublished(cx: &Context, peer: &PublicKey, bucket: &str) -> bool {
 /// Whether the peer may read the bucket, and asks while it is not published yet or no longer.
 fn is_expected(cx: &Context, peer: &PublicKey, bucket: &str) -> bool {
     match cx.registry.publication(bucket) {
-        Some(publication) => publication.readership.admits(peer),
+        Some(publication) => publication.access_list.admits(peer),
         None => cx.registry.patterns().borrow().admit(bucket, peer) || is_just_unpublished(cx, peer, bucket),
     }
 }

@@ -295,7 +295,7 @@ impl BucketWait {
             self.resolve(&publication).await?;
             let is_wanted = |receipt: &Receipt| {
                 nodes.contains(&receipt.signer())
-                    && publication.readership.admits(&receipt.signer())
+                    && publication.access_list.admits(&receipt.signer())
                     && audits.admits(receipt)
             };
             // The log is live, so a receipt beyond its head does not count.

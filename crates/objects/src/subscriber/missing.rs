@@ -1,6 +1,6 @@
 //! Reports the objects that a subscription has not replicated. Each reason is logged once, and listed in the status for
 //! as long as it lasts. The catalog is the author's log of the bucket's changes, and the plan holds the outstanding
-//! tasks: `Land` stores an object, and `Remove` deletes one. `Unread` entries name objects that the author cannot read.
+//! tasks: `Store` stores an object, and `Remove` deletes one. `Unread` entries name objects that the author cannot read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -142,7 +142,7 @@ fn report_unreadable(subscription: &BucketSubscription, key: &ObjectKey, reason:
 pub fn report_outcome(subscription: &BucketSubscription, task: &Task, outcome: Outcome) {
     let key = task.key();
     // `Kept`: an application's object was left in place.
-    if matches!(task, Task::Land { .. }) && outcome == Outcome::Kept {
+    if matches!(task, Task::Store { .. }) && outcome == Outcome::Kept {
         let message = format!(
             "cannot replicate '{key}': the destination bucket has an object with this key that was not \
                  replicated from this author"
@@ -156,7 +156,7 @@ pub fn report_outcome(subscription: &BucketSubscription, task: &Task, outcome: O
 }
 
 pub fn report_progress(subscription: &BucketSubscription, task: &Task) {
-    let bytes = if let Task::Land { put, .. } = task { put.size } else { 0 };
+    let bytes = if let Task::Store { put, .. } = task { put.size } else { 0 };
     subscription.status.count_done(Count { messages: 1, bytes });
 }
 
@@ -182,7 +182,7 @@ pub fn report_failure(subscription: &BucketSubscription, task: &Task, error: &Tr
         debug!(parent: subscription.status.span(), %key, %error, "object not replicated yet");
     } else {
         let action = match task {
-            Task::Land { .. } => "replicate",
+            Task::Store { .. } => "replicate",
             Task::Remove { .. } => "replicate the deletion of",
         };
         let message = format!("failed to {action} '{key}': {error}; retrying");

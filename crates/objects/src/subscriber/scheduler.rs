@@ -1,6 +1,6 @@
 //! Runs a bucket subscription's transfers concurrently, records their results, and drains them for a pause.
 //!
-//! The [`TransferPlan`] turns the author's catalog (the log of the bucket's changes) into tasks: `Land` stores an
+//! The [`TransferPlan`] turns the author's catalog (the log of the bucket's changes) into tasks: `Store` stores an
 //! object, and `Remove` deletes one. Live objects were written just now and may overtake the backlog, or history. A
 //! commit marker, such as `_SUCCESS`, may be downloaded early but is written only after its data.
 
@@ -184,7 +184,7 @@ impl<'a> Scheduler<'a> {
             let key = task.key();
             let entry = task.entry();
             let put = match &task {
-                Task::Land { put, .. } => Some(put),
+                Task::Store { put, .. } => Some(put),
                 Task::Remove { .. } => None,
             };
             let is_nested = put.is_some() && plan.is_nested(key);
@@ -260,7 +260,7 @@ impl<'a> Scheduler<'a> {
     /// A provider serves the requests of one priority in turn. So a tiny object needs a higher one to overtake the
     /// larger objects that are in flight.
     fn spawn(&mut self, due: Vec<Transfer>) {
-        let is_tiny = |it: &Transfer| matches!(&it.task, Task::Land { put, .. } if put.size <= MAX_TINY_OBJECT_SIZE);
+        let is_tiny = |it: &Transfer| matches!(&it.task, Task::Store { put, .. } if put.size <= MAX_TINY_OBJECT_SIZE);
         let overtakes = due.iter().any(is_tiny) && self.has_larger_than_tiny();
         for mut transfer in due {
             if overtakes && is_tiny(&transfer) {
@@ -481,10 +481,10 @@ impl<'a> Scheduler<'a> {
                 } else if outcome == Outcome::Done {
                     missing::report_progress(subscription, &task);
                 }
-                if has_fetched && matches!(&task, Task::Land { put, .. } if put.size <= MAX_SMALL_OBJECT_SIZE) {
+                if has_fetched && matches!(&task, Task::Store { put, .. } if put.size <= MAX_SMALL_OBJECT_SIZE) {
                     self.concurrency.on_stored(self.connection.min_rtt(), self.started.elapsed());
                 }
-                if let (Task::Land { put, .. }, Outcome::Done) = (&task, outcome) {
+                if let (Task::Store { put, .. }, Outcome::Done) = (&task, outcome) {
                     // Offer the object to content validation, in which nodes vote on its validity.
                     self.destination.cx.validation.report(std::iter::once_with(|| subscription.stored_candidate(put)));
                 }
@@ -511,7 +511,7 @@ impl<'a> Scheduler<'a> {
             }
             Err(error) => {
                 missing::report_failure(subscription, &task, &error, catalog.plan.failures(key));
-                if let (Task::Land { put, .. }, TransferError::Bucket(BucketError::Full { .. })) = (&task, &error) {
+                if let (Task::Store { put, .. }, TransferError::Bucket(BucketError::Full { .. })) = (&task, &error) {
                     self.destination.quota.rejected(put.size, error.to_string());
                     // The spool may be on the same disk.
                     if self.destination.cx.store.buckets().are_folders() {
@@ -524,7 +524,7 @@ impl<'a> Scheduler<'a> {
                 }
                 let is_interrupted =
                     matches!(error, TransferError::Fetch(_) | TransferError::Stalled | TransferError::NoSource);
-                match refusal((&error).into()).filter(|_| matches!(task, Task::Land { .. })) {
+                match refusal((&error).into()).filter(|_| matches!(task, Task::Store { .. })) {
                     Some(why) => catalog.plan.refuse(key, entry, why, now_millis()),
                     // A download that advances needs no backoff.
                     None if is_interrupted && has_advanced => catalog.plan.postpone(key, entry, now_millis()),

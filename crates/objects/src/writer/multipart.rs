@@ -1,7 +1,7 @@
 //! Replicates a large object with a multipart upload, whose parts are downloaded and uploaded concurrently. Each
 //! confirmed part is checkpointed, so the upload resumes after a crash.
 //!
-//! Of the bucket's errors, `NotAtOnce` means that a part exceeds a limit of the server, and `NotKept` that the server
+//! Of the bucket's errors, `NeedsMultipart` means that a part exceeds a limit of the server, and `NotKept` that the server
 //! has lost or corrupted data that it acknowledged. `checked` means that the server has confirmed a checksum.
 
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub async fn upload(
         let upload = CheckpointedUpload::open(&destination.cx, destination.bucket(), put, labels).await?;
         rejected.push(upload.record.part);
         let reason = match run(content, upload, condition, meter).await {
-            Err(TransferError::Bucket(BucketError::NotAtOnce(reason))) => reason,
+            Err(TransferError::Bucket(BucketError::NeedsMultipart(reason))) => reason,
             result => return result,
         };
         let part = destination.subscription.capabilities().part_size(put.size);
@@ -83,7 +83,7 @@ async fn run(
         return Err(error.into());
     }
     let parts = match upload_parts(content, &mut upload, stored, meter).await {
-        Err(error @ TransferError::Bucket(BucketError::NotAtOnce(_) | BucketError::NotKept(_))) => {
+        Err(error @ TransferError::Bucket(BucketError::NeedsMultipart(_) | BucketError::NotKept(_))) => {
             upload.abort().await?;
             return Err(error);
         }

@@ -15,7 +15,7 @@ use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey, TAGS_ATTRIBUTE};
 use rhio_objects_proto::subscriber::transfer_plan::PriorState;
-use rhio_objects_proto::succession::may_relabel;
+use rhio_objects_proto::succession::may_update_metadata;
 use rhio_objects_proto::writer::bucket::{
     Enforcement, ObjectCheck, Precondition, PutAction, WriteAttempts, is_folder_marker,
 };
@@ -232,7 +232,7 @@ impl<'a> ObjectWriter<'a> {
                 }
                 Box::pin(self.replace_original(object)).await?
             }
-            PutAction::Keep if self.relabels(&object) => Box::pin(self.relabel_original(object)).await?,
+            PutAction::Keep if self.relabels(&object) => Box::pin(self.update_original_metadata(object)).await?,
             PutAction::Keep => Break(Stored::Unchanged),
             // An earlier attempt wrote it and was not confirmed. What is left of its multipart upload is dropped.
             PutAction::Confirm => {
@@ -280,11 +280,11 @@ impl<'a> ObjectWriter<'a> {
         let is_metadata = |(name, _): &(&str, &str)| *name != TAGS_ATTRIBUTE;
         destination.subscription.mirror.is_some()
             && !is_replica_of(object, &destination.subscription.author)
-            && may_relabel(object.modified, put.modified)
+            && may_update_metadata(object.modified, put.modified)
             && !object.attributes.iter().filter(is_metadata).eq(put.attributes.iter().filter(is_metadata))
     }
 
-    async fn relabel_original(&self, object: Object) -> Result<ControlFlow<Stored, Condition>, TransferError> {
+    async fn update_original_metadata(&self, object: Object) -> Result<ControlFlow<Stored, Condition>, TransferError> {
         let Fetcher { destination, put, .. } = self.content;
         if originals::succeeded_by(destination, put, &object).await?.is_none() {
             return Ok(Break(Stored::Unchanged));
@@ -299,7 +299,7 @@ impl<'a> ObjectWriter<'a> {
     async fn adopt(&self, object: Object) -> Result<Etag, TransferError> {
         let Fetcher { destination, put, .. } = self.content;
         let bucket = destination.bucket();
-        let marked = match bucket.can_relabel(&put.key).await {
+        let marked = match bucket.can_update_metadata(&put.key).await {
             // The members of a shard divide the keys, and each deletes the copies that it fetched but no longer owns.
             // An older release ignores the metadata's adopted flag, so it would delete this object too.
             Ok(_) if destination.subscription.shard().is_some() => None,
@@ -389,12 +389,12 @@ impl<'a> ObjectWriter<'a> {
             && (needs_parts || self.prefers_parts().await?)
             && !self.avoids_parts(&condition).await?
         {
-            Err(BucketError::NotAtOnce("the object is too large for a single PUT".to_owned()).into())
+            Err(BucketError::NeedsMultipart("the object is too large for a single PUT".to_owned()).into())
         } else {
             self.content.pipe(0..put.size, &meter, |content| self.single_put(content, &condition, is_enforced)).await
         };
         let etag = match single {
-            Err(TransferError::Bucket(BucketError::NotAtOnce(reason))) => {
+            Err(TransferError::Bucket(BucketError::NeedsMultipart(reason))) => {
                 debug!(parent: span, key = %put.key, reason, "using a multipart upload");
                 destination.bucket().check_condition(&put.key, WriteKind::CompleteUpload, &condition).await?;
                 let uploaded = multipart::upload(&self.content, &self.labels, &condition, &meter).await;

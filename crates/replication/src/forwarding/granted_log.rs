@@ -21,7 +21,7 @@ use crate::logs::replica::{LogReplica, LogReplicas};
 use crate::runtime::clock::now_millis;
 use crate::selection::Selection;
 use crate::server::LogAccess;
-use crate::server::readership::Readership;
+use crate::server::access_list::AccessList;
 use crate::status::EntryStatus;
 
 pub struct GrantedLogWatch {
@@ -65,11 +65,11 @@ pub trait Forwarder: Send + Sync {
     fn parts(&self) -> ForwarderParts<'_>;
 }
 
-/// A replica, and the state of the subscription that stores it. `readership` tracks the peers that are reading it.
+/// A replica, and the state of the subscription that stores it. `access_list` tracks the peers that are reading it.
 pub struct ForwarderParts<'a> {
     pub granted: &'a GrantedLog,
     pub status: &'a EntryStatus,
-    pub readership: &'a Readership,
+    pub access_list: &'a AccessList,
     /// All of the subscription's replicas.
     pub replicas: &'a LogReplicas,
 }
@@ -81,8 +81,8 @@ impl<F: Forwarder> LogAccess for F {
         self.parts().status
     }
 
-    fn readership(&self) -> &Readership {
-        self.parts().readership
+    fn access_list(&self) -> &AccessList {
+        self.parts().access_list
     }
 
     fn admits(&self, reader: &PublicKey) -> bool {

@@ -20,7 +20,7 @@ use rhio_net::links::Incoming;
 use crate::context::Context;
 use crate::runtime::clock::{monotonic_millis, now_millis};
 use crate::runtime::timeouts::{RESPONSE_TIMEOUT, within};
-use crate::server::readership::{Reader, Readership};
+use crate::server::access_list::{AccessList, Reader};
 use crate::session_error::SessionError;
 
 /// How long replicas take to receive a new grant. Until then they refuse the readers that it adds.
@@ -53,11 +53,11 @@ impl Drop for Transfer<'_> {
 /// A log's readers in order of arrival. `coverage` gets each one with how much of the log it advertises.
 pub fn candidates(
     cx: &Context,
-    readership: &Readership,
+    access_list: &AccessList,
     log: LogId,
     coverage: impl Fn(&Reader, Option<Total>) -> ReplicaCoverage,
 ) -> impl Iterator<Item = ReplicaCandidate> {
-    let mut readers = readership.list();
+    let mut readers = access_list.list();
     readers.sort_by_key(|reader| (reader.since, reader.peer));
     readers.into_iter().map(move |reader| {
         let peer = reader.peer;
@@ -85,13 +85,13 @@ pub type Introduced = BTreeMap<PublicKey, Bytes>;
 pub async fn introduce(
     cx: &Context,
     incoming: &mut Incoming,
-    readership: &Readership,
+    access_list: &AccessList,
     replicas: &[PublicKey],
     introduced: &mut Introduced,
 ) -> Result<(), SessionError> {
     // The reader may have just lost its access.
-    let Some(introducer) = cx.gossip.introducer().filter(|_| readership.admits(&incoming.peer)) else { return Ok(()) };
-    let is_listed = !readership.is_open();
+    let Some(introducer) = cx.gossip.introducer().filter(|_| access_list.admits(&incoming.peer)) else { return Ok(()) };
+    let is_listed = !access_list.is_open();
     let found = replicas.iter().filter_map(|replica| Some((*replica, introducer.to_forward(replica, is_listed)?)));
     let new: Vec<_> = found.filter(|(replica, raw)| introduced.get(replica) != Some(raw)).take(MAX_FORWARDED).collect();
     for (replica, raw) in new {

@@ -89,7 +89,7 @@ impl Forks {
             return None;
         }
         let want = match &replica.descriptor.about {
-            About::Messages(source) => Want::Messages { filter: source.filter.clone(), floors: Vec::new() },
+            About::Messages(source) => Want::Messages { filter: source.filter.clone(), watermarks: Vec::new() },
             About::Bucket(_) => Want::Bucket,
         };
         // Without a hash to match (`held`), the peer starts at its own operation with this number. That proves a fork

@@ -169,7 +169,7 @@ fn losses(report: &Report) -> model::Losses {
     let Report { lost, possibly_lost: possible, .. } = *report;
     let exact = |count: u64, possible: u64| (possible == 0).then_some(count);
     model::Losses {
-        gone_before_signing: exact(lost.unsealed, possible.unsealed),
+        gone_before_signing: exact(lost.unsigned, possible.unsigned),
         gone_before_fetching: exact(lost.unfetched, possible.unfetched),
         not_replicable: exact(lost.unreplicable, possible.unreplicable),
         at_least: lost.items(),

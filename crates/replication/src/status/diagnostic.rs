@@ -132,7 +132,7 @@ impl From<&BucketError> for ErrorCode {
             BucketError::Full { .. } => Self::BucketFull,
             BucketError::NotKept(_) => Self::ObjectLostAfterWrite,
             BucketError::Body(_) => Self::ContentFailed,
-            BucketError::NotAtOnce(_) | BucketError::Unavailable { .. } => Self::BucketUnavailable,
+            BucketError::NeedsMultipart(_) | BucketError::Unavailable { .. } => Self::BucketUnavailable,
         }
     }
 }

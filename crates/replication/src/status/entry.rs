@@ -2,7 +2,7 @@
 //! errors here, and state changes and errors are logged with rate limits.
 //!
 //! An entry is waiting while an error blocks it. A condition is an error that degrades health while it keeps running.
-//! Lost messages left the source before the author signed them (`unsealed`) or before the subscriber fetched them
+//! Lost messages left the source before the author signed them (`unsigned`) or before the subscriber fetched them
 //! (`unfetched`).
 
 use std::sync::Arc;
@@ -429,9 +429,9 @@ impl EntryStatus {
     fn log_losses(&self) {
         let (mut lost, Unlogged { skipped, possibly_lost, deletes }) =
             self.inner.lock().losses.take_unlogged(Instant::now());
-        let gone = lost.unsealed.saturating_add(lost.unfetched);
+        let gone = lost.unsigned.saturating_add(lost.unfetched);
         if gone > 0 && self.inner.lock().is_collection {
-            (lost.unsealed, lost.unfetched) = (0, 0);
+            (lost.unsigned, lost.unfetched) = (0, 0);
             info!(
                 parent: self.span(),
                 code = "messages_left_to_repair",
@@ -562,7 +562,7 @@ impl EntryStatus {
         }
         let mut inner = self.inner.lock();
         // A collection erases messages by design, and detects a real loss of them itself.
-        let counted = if inner.is_collection { Lost { unsealed: 0, unfetched: 0, ..lost } } else { lost };
+        let counted = if inner.is_collection { Lost { unsigned: 0, unfetched: 0, ..lost } } else { lost };
         inner.report.lost = inner.report.lost.plus(counted);
         inner.losses.add(lost, absence, Instant::now());
         inner.report.last_progress = Some(SystemTime::now());

@@ -1,7 +1,7 @@
 //! Distinguishes lost messages from those that are absent by design, and rate-limits the log lines about both.
 //!
 //! An author signs its stream's messages in batches, the operations of its log. A message can leave the stream before
-//! it is signed (`unsealed`), or after that but before a subscriber has fetched it (`unfetched`).
+//! it is signed (`unsigned`), or after that but before a subscriber has fetched it (`unfetched`).
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ impl Absence {
     fn loss(self, missing: Lost) -> Lost {
         match self {
             Self::Loss => missing,
-            Self::History => Lost { unsealed: 0, unfetched: 0, ..missing },
+            Self::History => Lost { unsigned: 0, unfetched: 0, ..missing },
             Self::Retention => Lost { unfetched: 0, ..missing },
         }
     }
@@ -106,7 +106,7 @@ impl Losses {
         let lost = absence.loss(missing);
         self.warning.pending = self.warning.pending.plus(lost);
         self.notice.pending.skipped = self.notice.pending.skipped.saturating_add(missing.since(lost).items());
-        self.gone.add(lost.unsealed.saturating_add(lost.unfetched), now);
+        self.gone.add(lost.unsigned.saturating_add(lost.unfetched), now);
         self.unreplicable.add(lost.unreplicable, now);
     }
 
@@ -138,9 +138,9 @@ impl Losses {
 
 /// The counts that are not zero, each with its reason.
 pub(super) fn reasons(lost: Lost) -> impl Iterator<Item = (u64, &'static str)> {
-    let Lost { unsealed, unfetched, unreplicable } = lost;
+    let Lost { unsigned, unfetched, unreplicable } = lost;
     let all = [
-        (unsealed, "removed from the source stream before the author signed them"),
+        (unsigned, "removed from the source stream before the author signed them"),
         (unfetched, "removed from the source stream before the subscriber fetched them"),
         (unreplicable, "not replicable; see message-not-replicable in the log of this node or the author"),
     ];
@@ -151,7 +151,7 @@ pub(super) fn reasons(lost: Lost) -> impl Iterator<Item = (u64, &'static str)> {
 mod tests {
     use super::*;
 
-    const MISSING: Lost = Lost { unsealed: 1, unfetched: 10, unreplicable: 0 };
+    const MISSING: Lost = Lost { unsigned: 1, unfetched: 10, unreplicable: 0 };
 
     #[test]
     fn only_real_losses_warn_and_degrade_health() {

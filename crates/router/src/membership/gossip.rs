@@ -139,8 +139,8 @@ impl advertiser::AdvertisedLogs for AdvertisedLogs {
     /// Whether `peer` may learn which nodes store `log`.
     fn may_know(&self, peer: &PublicKey, author: &PublicKey, log: LogId) -> bool {
         if *author == self.me {
-            return self.messages.publisher_of(log).is_some_and(|own| own.readership.admits(peer))
-                || self.objects.publisher_of(log).is_some_and(|own| own.readership.admits(peer));
+            return self.messages.publisher_of(log).is_some_and(|own| own.access_list.admits(peer))
+                || self.objects.publisher_of(log).is_some_and(|own| own.access_list.admits(peer));
         }
         self.grants.admits_to(peer, author, log, now_millis())
     }
@@ -151,7 +151,7 @@ impl advertiser::AdvertisedLogs for AdvertisedLogs {
         let buckets = self.objects.subscriptions();
         let of_streams = subscriptions.iter().filter(|subscription| subscription.replicas.find(log).is_some());
         let of_buckets = buckets.iter().filter(|subscription| subscription.catalog_copies.find(log).is_some());
-        let mut readerships = of_streams.map(|of| &of.readership).chain(of_buckets.map(|of| &of.readership));
-        readerships.any(|readership| readership.list().iter().any(|reader| reader.peer == *peer))
+        let mut readerships = of_streams.map(|of| &of.access_list).chain(of_buckets.map(|of| &of.access_list));
+        readerships.any(|access_list| access_list.list().iter().any(|reader| reader.peer == *peer))
     }
 }

@@ -14,7 +14,7 @@ use rhio_objects::publication::BucketPublication;
 use rhio_objects::subscription::BucketSubscription;
 use rhio_replication::notices::format::{Notices, Scope, Skipped};
 use rhio_replication::notices::store::PublicationNotices;
-use rhio_replication::server::readership::Readership;
+use rhio_replication::server::access_list::AccessList;
 use rhio_replication::status::{EntryStatus, State};
 
 use crate::contexts::Contexts;
@@ -50,10 +50,10 @@ pub fn subscribed(contexts: &Contexts) -> Vec<(PublicKey, Scope)> {
 /// Runs periodically, and when a peer requests notices. A change wakes the QUIC streams that send them to subscribers.
 pub fn refresh(contexts: &Contexts) {
     let mut published = Vec::new();
-    let mut add = |status: &EntryStatus, readership: &Readership, mut notices: Notices| {
+    let mut add = |status: &EntryStatus, access_list: &AccessList, mut notices: Notices| {
         notices.skipped.retain(|skipped| skipped.author != contexts.replication.me);
         if !notices.is_empty() {
-            published.push(PublicationNotices { id: status.id().to_owned(), readers: readership.allowed(), notices });
+            published.push(PublicationNotices { id: status.id().to_owned(), readers: access_list.allowed(), notices });
         }
     };
     let subscriptions = contexts.messages.registry.subscriptions();
@@ -64,7 +64,7 @@ pub fn refresh(contexts: &Contexts) {
     // The members of a collection (a replicated document store) compare their data themselves.
     for publication in contexts.messages.registry.publications().iter().filter(|of| !of.status.is_collection()) {
         let writers = by_stream.get(publication.stream.as_str()).map(Vec::as_slice).unwrap_or_default();
-        add(&publication.status, &publication.readership, of_stream(publication, writers));
+        add(&publication.status, &publication.access_list, of_stream(publication, writers));
     }
     let subscriptions = contexts.objects.registry.subscriptions();
     for publication in contexts.objects.registry.publications() {
@@ -74,7 +74,7 @@ pub fn refresh(contexts: &Contexts) {
         let scope =
             || Scope::Bucket { name: publication.bucket.name().to_owned(), prefix: publication.filter.prefix.clone() };
         let waiting = publication.status.has_outage().then(scope).into_iter().collect();
-        add(&publication.status, &publication.readership, Notices { skipped, waiting });
+        add(&publication.status, &publication.access_list, Notices { skipped, waiting });
     }
     contexts.replication.notices.published.send_if_modified(|current| {
         let has_changed = *current != published;

@@ -13,7 +13,7 @@ use rhio_messages::subscription::Subscription;
 use rhio_objects::subscription::BucketSubscription;
 use rhio_replication::notices::format::{self, Scope, Skipped};
 use rhio_replication::notices::store::{PublicationNotices, ReceivedNotices};
-use rhio_replication::server::readership::Readership;
+use rhio_replication::server::access_list::AccessList;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 
 use super::collect::{self, bucket_scope, stream_scope};
@@ -84,13 +84,13 @@ impl<'a> NoticeSnapshot<'a> {
     }
 
     /// One warning for each of the first subscribers that lack a publication's skipped items.
-    pub fn of_publication(&self, id: &str, readership: &Readership) -> Vec<SkipWarning> {
+    pub fn of_publication(&self, id: &str, access_list: &AccessList) -> Vec<SkipWarning> {
         if self.skipped(id).is_empty() {
             return Vec::new();
         }
         let since: BTreeMap<_, _> = self.reports.iter().map(|report| (report.peer, report.at)).collect();
         let of_reader = |(peer, since)| Some(SkipWarning { since, ..self.of_reader(id, peer)? });
-        let admitted = since.into_iter().filter(|(peer, _)| readership.admits(peer));
+        let admitted = since.into_iter().filter(|(peer, _)| access_list.admits(peer));
         admitted.filter_map(of_reader).take(MAX_SUBSCRIBERS).collect()
     }
 

@@ -27,7 +27,7 @@ pub async fn lacking(cx: &Contexts, publication: &Publication, nodes: &[PublicKe
 /// The publication whose receipts decide a wait: that for mirrors, unless one of the nodes has a copy instead.
 pub fn publication_for(cx: &Contexts, name: &str, nodes: &[PublicKey]) -> Option<Arc<Publication>> {
     let publication = cx.mirrors.registry.publication(name)?;
-    let reading: Vec<PublicKey> = publication.readership.list().iter().map(|reader| reader.peer).collect();
+    let reading: Vec<PublicKey> = publication.access_list.list().iter().map(|reader| reader.peer).collect();
     let confirmations = publication.confirmations();
     let are_mirrors = nodes.iter().all(|node| reading.contains(node) || confirmations.contains_key(node));
     (are_mirrors || cx.messages.registry.publications_of(name).is_empty()).then_some(publication)
@@ -48,7 +48,7 @@ impl MirrorWait {
     }
 
     pub fn is_connected(&self, node: &PublicKey) -> bool {
-        self.publication.readership.list().iter().any(|reader| reader.peer == *node)
+        self.publication.access_list.list().iter().any(|reader| reader.peer == *node)
     }
 
     /// Whether a node has compared its mirror since the wait began, and has found every message.

@@ -17,7 +17,7 @@ use rhio_core::subject::Filter;
 use rhio_messages::publication::Publication;
 use rhio_messages::receipts::wait::StreamWait;
 use rhio_objects::receipts::wait;
-use rhio_replication::server::readership::Readership;
+use rhio_replication::server::access_list::AccessList;
 use tokio::time::{Instant, timeout_at};
 
 use super::mirror_receipts;
@@ -28,18 +28,18 @@ use crate::notices::{self, NoticeSnapshot};
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A publication's readers, each with the time of its last receipt: those that are listed, are reading, or have signed.
-fn readers(cx: &Contexts, readership: &Readership, logs: &[LogId]) -> BTreeMap<PublicKey, Option<u64>> {
-    let listed = match readership.allowed() {
+fn readers(cx: &Contexts, access_list: &AccessList, logs: &[LogId]) -> BTreeMap<PublicKey, Option<u64>> {
+    let listed = match access_list.allowed() {
         Readers::Listed(listed) => listed,
         Readers::Anyone => BTreeSet::new(),
     };
-    let reading = readership.list().into_iter().map(|reader| reader.peer);
+    let reading = access_list.list().into_iter().map(|reader| reader.peer);
     let mut readers: BTreeMap<_, _> = listed.into_iter().chain(reading).map(|peer| (peer, None)).collect();
     for receipt in logs.iter().flat_map(|log| cx.replication.receipts.of(*log)) {
         let time = readers.entry(receipt.signer()).or_default();
         *time = Some(receipt.claim().time).max(*time);
     }
-    readers.retain(|peer, _| readership.admits(peer) && *peer != cx.replication.me);
+    readers.retain(|peer, _| access_list.admits(peer) && *peer != cx.replication.me);
     readers
 }
 
@@ -128,7 +128,7 @@ pub(super) async fn report(cx: &Contexts) -> Vec<ReaderReceipt> {
     let snapshot = NoticeSnapshot::new(cx);
     for publication in cx.objects.registry.publications() {
         let log = publication.view().borrow().as_ref().map(|view| view.log);
-        let readers = readers(cx, &publication.readership, log.as_slice());
+        let readers = readers(cx, &publication.access_list, log.as_slice());
         let nodes: Vec<_> = readers.keys().copied().collect();
         let lacking = timeout_at(deadline, wait::lacking(&cx.objects, &publication, &nodes)).await;
         let bucket = Some(publication.bucket.name());
@@ -136,7 +136,7 @@ pub(super) async fn report(cx: &Contexts) -> Vec<ReaderReceipt> {
         all.extend(rows(cx, &snapshot, &source, readers, &lacking.unwrap_or_else(timed_out)));
     }
     for publication in cx.messages.registry.publications() {
-        let readers = readers(cx, &publication.readership, &log_ids(&publication));
+        let readers = readers(cx, &publication.access_list, &log_ids(&publication));
         let nodes: Vec<_> = readers.keys().copied().collect();
         let lacking = timeout_at(deadline, async {
             // A new snapshot of the stream (`None`). The node count, 0, matters only to `rhio wait`.
@@ -149,12 +149,12 @@ pub(super) async fn report(cx: &Contexts) -> Vec<ReaderReceipt> {
         all.extend(rows(cx, &snapshot, &source, readers, &lacking));
     }
     for publication in cx.mirrors.registry.publications() {
-        let mut readers = readers(cx, &publication.readership, &[]);
+        let mut readers = readers(cx, &publication.access_list, &[]);
         for (reader, confirmation) in publication.confirmations() {
             readers
                 .insert(reader, confirmation.at.duration_since(UNIX_EPOCH).ok().map(|since| since.as_millis() as u64));
         }
-        readers.retain(|reader, _| publication.readership.admits(reader));
+        readers.retain(|reader, _| publication.access_list.admits(reader));
         let nodes: Vec<_> = readers.keys().copied().collect();
         let lacking = timeout_at(deadline, mirror_receipts::lacking(cx, &publication, &nodes)).await;
         let subject = Some(Filter::all().to_string());

@@ -252,7 +252,7 @@ impl Router {
         let (name, prefix) = target.split_once('/').unwrap_or((target, ""));
         let copied = messages.registry.publications_of(target);
         let mirrored = mirrors.registry.publication(target);
-        let streams = copied.iter().map(|of| &of.readership).chain(mirrored.iter().map(|of| &of.readership));
+        let streams = copied.iter().map(|of| &of.access_list).chain(mirrored.iter().map(|of| &of.access_list));
         let streams: Vec<_> = streams.collect();
         let bucket = objects.registry.publication(name);
         if mirrored.is_some() && bucket.is_some() {
@@ -275,7 +275,7 @@ impl Router {
         for name in &request.nodes {
             let node = self.resolve_node(name)?;
             let refuse = |kind, problem: &str| Err(CommandError::new(kind, format!("node '{name:.200}' {problem}")));
-            let mut readerships = streams.iter().copied().chain(bucket.iter().map(|of| &of.readership));
+            let mut readerships = streams.iter().copied().chain(bucket.iter().map(|of| &of.access_list));
             // A publication that is open to all readers admits any key, so it does not show that the node exists.
             let is_known = readerships.any(|readers| !readers.is_open() && readers.admits(&node))
                 || replication.links.configured_peers().contains(&node)
@@ -288,7 +288,7 @@ impl Router {
                 return refuse(ErrorKind::NotFound, "is unknown");
             }
             if !streams.is_empty() && !streams.iter().any(|readers| readers.admits(&node))
-                || bucket.as_ref().is_some_and(|of| !of.readership.admits(&node))
+                || bucket.as_ref().is_some_and(|of| !of.access_list.admits(&node))
             {
                 return refuse(ErrorKind::NotFound, "is not allowed to read this target");
             }

@@ -31,7 +31,7 @@ async fn serve(cx: Contexts, peer: PublicKey, query: Query) -> Option<Bytes> {
 }
 
 async fn respond(cx: &Contexts, peer: PublicKey, Query { log, kind, .. }: Query) -> Option<Bytes> {
-    let publication = cx.messages.registry.publisher_of(log).filter(|found| found.readership.admits(&peer));
+    let publication = cx.messages.registry.publisher_of(log).filter(|found| found.access_list.admits(&peer));
     // Without a stream's publication, the log may be a bucket's. A blocked (waiting) one signs no heartbeat.
     match (kind, publication) {
         (QueryKind::Heartbeat(nonce), Some(publication)) if !publication.status.is_waiting() => {
@@ -42,7 +42,7 @@ async fn respond(cx: &Contexts, peer: PublicKey, Query { log, kind, .. }: Query)
         (QueryKind::Heartbeat(nonce), None) => {
             let bucket = cx.objects.registry.publisher_of(log)?;
             let head = bucket.view().borrow().as_ref().filter(|view| view.log == log)?.head;
-            (bucket.readership.admits(&peer) && !bucket.status.is_waiting()).then(|| heartbeat(cx, log, nonce, head))
+            (bucket.access_list.admits(&peer) && !bucket.status.is_waiting()).then(|| heartbeat(cx, log, nonce, head))
         }
         (QueryKind::Omissions { filter, operations }, Some(publication)) => {
             omissions::sign(&cx.messages, &publication, log, filter, operations).await

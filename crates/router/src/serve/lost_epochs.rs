@@ -27,7 +27,7 @@ pub(super) async fn check(cx: &Contexts, incoming: &Incoming, log: LogId) -> Res
     let me = cx.replication.me;
     for publication in cx.objects.registry.publications() {
         let served = publication.view().borrow().as_ref().map(|view| view.descriptor.epoch);
-        let Some(served) = served.filter(|_| publication.readership.admits(peer)) else { continue };
+        let Some(served) = served.filter(|_| publication.access_list.admits(peer)) else { continue };
         let bucket = publication.bucket.name();
         let querying = query_logs(connection, me, Interest::Bucket(bucket.to_owned()).into());
         let Ok(Ok(copies)) = timeout(QUERY_TIMEOUT, querying).await else { break };

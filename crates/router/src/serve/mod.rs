@@ -246,9 +246,9 @@ async fn route_pull(cx: &Contexts, incoming: &mut Incoming, pull: Pull) -> Resul
     let Contexts { replication, messages, objects, .. } = cx;
     let forwards = replication.forwarding.enabled;
     let unavailable = SessionError::Refused(CloseCode::Unavailable);
-    if let Want::Messages { filter, floors: watermarks } = want {
+    if let Want::Messages { filter, watermarks } = want {
         return match messages.registry.publisher_of(log) {
-            Some(publication) if publication.readership.admits(&peer) => {
+            Some(publication) if publication.access_list.admits(&peer) => {
                 served_log::serve(messages, incoming, &request, publication, filter, watermarks).await
             }
             None if forwards => {
@@ -259,7 +259,7 @@ async fn route_pull(cx: &Contexts, incoming: &mut Incoming, pull: Pull) -> Resul
         };
     }
     match (objects.registry.publisher_of(log), objects.registry.replica_of(log)) {
-        (Some(publication), _) if publication.readership.admits(&peer) => {
+        (Some(publication), _) if publication.access_list.admits(&peer) => {
             served_catalog::serve(objects, incoming, &request, publication).await
         }
         (None, Some((subscription, replica))) if forwards => {

@@ -12,7 +12,7 @@ use rhio_core::log::total::Total;
 use rhio_core::subject::Filter;
 use rhio_core::wire::select::{Selected, Selection};
 use rhio_core::wire::violation::Violation;
-use rhio_core::wire::{Batch, Floor, Slot};
+use rhio_core::wire::{Batch, Slot, Watermark};
 use rhio_messages_proto::subscriber::applier::{Applier, Cursor, FoundRecords, Write};
 
 use super::{FIRST, batches};
@@ -33,7 +33,7 @@ struct Taken {
 pub struct Game {
     world: World,
     filter: Filter,
-    floors: Vec<Floor>,
+    watermarks: Vec<Watermark>,
     applier: Applier,
     /// Where the applier must be: the last commit.
     durable: Cursor,
@@ -52,16 +52,16 @@ pub struct Game {
 }
 
 impl Game {
-    pub fn new(world: World, filter: Filter, floors: Vec<Floor>, start: usize, held: Vec<Position>) -> Self {
+    pub fn new(world: World, filter: Filter, watermarks: Vec<Watermark>, start: usize, held: Vec<Position>) -> Self {
         let tail = world.tail(start);
         let durable = Cursor { head: tail.head, through: tail.through, total: tail.total, local: LocalSeq(0), gone: 0 };
         let local: BTreeMap<_, _> = (FIRST.0..).map(LocalSeq).zip(held).collect();
         let next_local = local.last_key_value().map_or(FIRST, |(last, _)| last.next());
-        let applier = applier(&world, &filter, &floors, durable, &local);
+        let applier = applier(&world, &filter, &watermarks, durable, &local);
         Self {
             world,
             filter,
-            floors,
+            watermarks,
             applier,
             durable,
             taken: VecDeque::new(),
@@ -124,7 +124,7 @@ impl Game {
     }
 
     fn served(&self, u: &mut Unstructured<'_>, sealed: &rhio_core::log::tail::SignedBatch) -> Result<Batch> {
-        let selection = Selection::new(self.filter.clone(), self.floors.clone(), &self.world.filter);
+        let selection = Selection::new(self.filter.clone(), self.watermarks.clone(), &self.world.filter);
         let there = session::source(u, &sealed.records)?;
         let selected = selection.select(&sealed.operation, &there);
         let slot = |selected: Selected| match selected {
@@ -191,24 +191,24 @@ impl Game {
         // What had come before in another way is not gone.
         let first = operation.first();
         let holds_all =
-            |f: &Floor| f.filter.covers(&self.filter) && first.seq <= f.through.seq && first.time <= f.through.time;
-        let (mut wanted, mut gone) = (Vec::new(), if self.floors.iter().any(holds_all) { 0 } else { pruned });
+            |f: &Watermark| f.filter.covers(&self.filter) && first.seq <= f.through.seq && first.time <= f.through.time;
+        let (mut wanted, mut gone) = (Vec::new(), if self.watermarks.iter().any(holds_all) { 0 } else { pruned });
         for (entry, slot) in entries.iter().zip(&batch.slots) {
             let position = entry.position;
             match slot {
                 Slot::Gone => gone = gone.saturating_add(1),
                 Slot::LeftOut => {
-                    let below = |f: &Floor| position.seq <= f.through.seq && position.time <= f.through.time;
-                    assert!(!whole || self.floors.iter().any(below), "a record was held back unnoticed");
+                    let below = |f: &Watermark| position.seq <= f.through.seq && position.time <= f.through.time;
+                    assert!(!whole || self.watermarks.iter().any(below), "a record was held back unnoticed");
                 }
                 Slot::Proven(subject, proof) => {
                     assert_eq!(proof.digest(subject), entry.digest, "a proof of something else was let through");
-                    let held = self.floors.iter().any(|floor| floor.holds(position, subject));
+                    let held = self.watermarks.iter().any(|floor| floor.holds(position, subject));
                     assert!(held || !self.filter.matches(subject), "a record was held back unnoticed");
                 }
                 Slot::Present(record, _) => {
                     assert_eq!(record.digest(), entry.digest, "a record that was not signed was let through");
-                    if !self.floors.iter().any(|floor| floor.holds(position, record.subject())) {
+                    if !self.watermarks.iter().any(|floor| floor.holds(position, record.subject())) {
                         wanted.push(position);
                     }
                 }
@@ -314,7 +314,7 @@ impl Game {
                 _ => break,
             };
         }
-        self.applier = applier(&self.world, &self.filter, &self.floors, self.durable, &self.local);
+        self.applier = applier(&self.world, &self.filter, &self.watermarks, self.durable, &self.local);
         self.taken.clear();
         self.committing = 0;
         self.pruned_to = None;
@@ -325,7 +325,7 @@ impl Game {
 fn applier(
     world: &World,
     filter: &Filter,
-    floors: &[Floor],
+    watermarks: &[Watermark],
     durable: Cursor,
     local: &BTreeMap<LocalSeq, Position>,
 ) -> Applier {
@@ -333,5 +333,5 @@ fn applier(
     local.range(durable.local.next()..).for_each(|(local, source)| found.push_at(b"", *source, *local));
     let descriptor = &world.descriptor;
     let log = (descriptor.author, descriptor.id(), world.filter.clone());
-    Applier::new(log, filter.clone(), floors.to_vec(), durable, found)
+    Applier::new(log, filter.clone(), watermarks.to_vec(), durable, found)
 }

@@ -30,7 +30,7 @@ fn script(u: &mut Unstructured<'_>) -> Result<()> {
     let world = World::new(u)?;
     let start = u.int_in_range(0..=world.log.len())?;
     let held = found(u, &world, world.tail(start).through)?;
-    let mut game = Game::new(world, world::filter(u)?, world::floors(u)?, start, held);
+    let mut game = Game::new(world, world::filter(u)?, world::watermarks(u)?, start, held);
     while !u.is_empty() {
         match u.int_in_range(0..=15u8)? {
             0..=4 => {

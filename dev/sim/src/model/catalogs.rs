@@ -62,8 +62,10 @@ impl CatalogHistory {
         let last = entries.range(..received).rfind(|(_, entry)| entry.key() == Some(task.key()));
         let is_last = last.is_some_and(|(number, _)| *number == task.entry());
         let (invariant, is_valid) = match (task, last.map(|(_, entry)| entry)) {
-            (Task::Land { put, .. }, Some(CatalogEntry::Put(logged))) => (Invariant::Ordered, is_last && put == logged),
-            (Task::Land { .. }, _) => (Invariant::Ordered, false),
+            (Task::Store { put, .. }, Some(CatalogEntry::Put(logged))) => {
+                (Invariant::Ordered, is_last && put == logged)
+            }
+            (Task::Store { .. }, _) => (Invariant::Ordered, false),
             (Task::Remove { .. }, Some(entry)) => {
                 (Invariant::NoFalseDelete, is_last && matches!(entry, CatalogEntry::Delete(_)))
             }

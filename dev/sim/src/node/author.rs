@@ -96,12 +96,12 @@ struct OrderedReader {
 
 impl OrderedReader {
     /// The next messages, if a read has completed.
-    fn step(&mut self, cx: &Cx, nats: &Nats, sealer: &Signer, created: u64) -> Result<Option<Vec<Message>>, End> {
+    fn step(&mut self, cx: &Cx, nats: &Nats, signer: &Signer, created: u64) -> Result<Option<Vec<Message>>, End> {
         self.has_more |= nats.news();
-        if self.fetching.is_none() && self.has_more && sealer.has_capacity() {
+        if self.fetching.is_none() && self.has_more && signer.has_capacity() {
             let max = cx.between(1, cx.with(|w| w.config.fetch) as u64) as usize;
             let read = Request::Read { which: Which::Data, from: self.next, max, subject: None };
-            (self.fetching, self.has_more) = (Some((nats.send(read), sealer.durable())), false);
+            (self.fetching, self.has_more) = (Some((nats.send(read), signer.durable())), false);
         }
         let Some((ticket, tail)) = self.fetching else { return Ok(None) };
         let Some(answer) = nats.poll(ticket) else { return Ok(None) };
@@ -112,7 +112,7 @@ impl OrderedReader {
         if let Some(last) = messages.last() {
             (self.next, self.has_more) = (last.seq + 1, true);
         }
-        messages.retain(|message| source(sealer.descriptor()).filter.matches(message.subject.as_bytes()));
+        messages.retain(|message| source(signer.descriptor()).filter.matches(message.subject.as_bytes()));
         Ok(Some(messages))
     }
 }
@@ -149,7 +149,7 @@ fn begin(cx: &Cx, start: &Writable, memory: &Memory) -> Ingest<u64> {
     if cx.with(|w| w.config.broken == Some(Broken::SealAgain)) {
         (tail.through, after) = Default::default();
     }
-    let sealer = Signer::new(cx.with(|w| w.key(cx.node)), start.descriptor.clone(), tail, after);
+    let signer = Signer::new(cx.with(|w| w.key(cx.node)), start.descriptor.clone(), tail, after);
     let capacity = cx.with(|w| w.config.queue.as_ref().map_or(usize::MAX, |queue| queue.max_ack_pending));
     let source = SourceAtStart {
         created: memory.created,
@@ -158,10 +158,10 @@ fn begin(cx: &Cx, start: &Writable, memory: &Memory) -> Ingest<u64> {
         is_destination: cx.with(|w| !w.config.nodes[cx.node].subscriptions.is_empty()),
         after: after.seq,
         counts_gaps: false,
-        checkpoint: memory.losses.checkpoint(sealer.log()).unwrap_or_default(),
+        checkpoint: memory.losses.checkpoint(signer.log()).unwrap_or_default(),
         process_started: 0,
     };
-    Ingest::new(sealer, AckLedger::new(capacity, SourceSeq(1), cx.now() / MS), &start.closed, source, memory.losses)
+    Ingest::new(signer, AckLedger::new(capacity, SourceSeq(1), cx.now() / MS), &start.closed, source, memory.losses)
 }
 
 async fn try_seal(

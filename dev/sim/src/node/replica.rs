@@ -129,8 +129,8 @@ async fn try_serve(cx: &Cx, nats: &Nats, conn: &Connection, wire: &Wire, pull: P
     let ending = format!(".{}", pull.log);
     let about = described.iter().find(|m| m.subject.starts_with("log.") && m.subject.ends_with(&ending)).ok_or(Over)?;
     let descriptor = LogDescriptor::read(&mut Decoder::new(about.payload.clone())).expect("a descriptor of ours");
-    let Want::Messages { filter, floors } = &pull.want else { return Err(Over) };
-    let selection = Selection::new(filter.clone(), floors.clone(), &source(&descriptor).filter);
+    let Want::Messages { filter, watermarks } = &pull.want else { return Err(Over) };
+    let selection = Selection::new(filter.clone(), watermarks.clone(), &source(&descriptor).filter);
     let (mut operations, mut omissions) = copy(nats, &descriptor).await?;
     let mut session = open(&operations, &pull)?;
     let mut seen = 0;

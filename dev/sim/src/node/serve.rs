@@ -134,9 +134,9 @@ async fn serve(
     let own = shared.borrow().logs.get(&id).cloned().ok_or(CloseCode::Unavailable)?;
     let stored = stored(nats, &own.descriptor).await.map_err(unavailable)?;
     let before = stored.iter().find(|op| op.seq().next() == pull.next).map(Operation::hash);
-    let Want::Messages { filter, floors } = pull.want else { return Err(CloseCode::Protocol) };
-    let wanted = RequestedPayloads::new(&filter, &floors);
-    let selection = Selection::new(filter, floors, &source(&own.descriptor).filter);
+    let Want::Messages { filter, watermarks } = pull.want else { return Err(CloseCode::Protocol) };
+    let wanted = RequestedPayloads::new(&filter, &watermarks);
+    let selection = Selection::new(filter, watermarks, &source(&own.descriptor).filter);
     let mut session = match Session::open((pull.next, pull.held), own.tail.head, before) {
         Ok(session) => session,
         Err(refusal) => {

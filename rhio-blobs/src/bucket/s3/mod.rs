@@ -274,7 +274,7 @@ impl Bucket for S3Bucket {
     }
 
     /// Whether copying the object onto itself changes only its labels: it adds no version and keeps the storage class.
-    async fn can_relabel(&self, key: &ObjectKey) -> Result<bool, BucketError> {
+    async fn can_update_metadata(&self, key: &ObjectKey) -> Result<bool, BucketError> {
         self.writer().is_self_copy_harmless(key).await
     }
 

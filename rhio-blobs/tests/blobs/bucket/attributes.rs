@@ -93,7 +93,7 @@ async fn unsupported_attributes_do_not_block_a_write(fixture: &Fixture) {
         fixture.bucket.abort(&upload).await.unwrap();
         // A streamed PUT cannot be retried with fewer attributes, so it may need a multipart upload.
         let long = fixture.bucket.put(&key("long"), content(pattern(17 << 20, 1)), &labels, &Condition::None).await;
-        assert!(matches!(long, Ok(_) | Err(BucketError::NotAtOnce(_))), "{name}: {long:?}");
+        assert!(matches!(long, Ok(_) | Err(BucketError::NeedsMultipart(_))), "{name}: {long:?}");
         // The origin still has the intended attributes' digest, so the object is not written again.
         let stored = described(fixture, name).await;
         assert_eq!(stored.own_origin(), labels.origin.as_ref(), "{name}");

@@ -37,7 +37,7 @@ async fn rejected_attributes_make_a_large_object_fall_back_to_multipart() {
         let (bucket, k, large) = (bucket(&fake), key("k"), 17 << 20);
         let labels = Labels::of_author(attributes, "ab".repeat(32), "01".repeat(32));
         let written = bucket.put(&k, content(pattern(large, 1)), &labels, &Condition::Absent).await;
-        assert!(matches!(&written, Err(BucketError::NotAtOnce(why)) if why.contains(code)), "{written:?}");
+        assert!(matches!(&written, Err(BucketError::NeedsMultipart(why)) if why.contains(code)), "{written:?}");
         assert_eq!(bucket.begin(&k, &labels).await.unwrap().id, "u");
         // The next large object skips the PUT.
         assert!(bucket.limits().max_put < large as u64);

@@ -143,7 +143,7 @@ async fn requests_to_a_frozen_server_time_out() {
         .await;
     let big = bucket.put(&key("big"), content(bytes.clone()), &Labels::default(), &Condition::None).await;
     // A multipart upload may succeed where the PUT timed out.
-    assert!(matches!(&big, Err(BucketError::NotAtOnce(reason)) if reason.contains("no byte")), "{big:?}");
+    assert!(matches!(&big, Err(BucketError::NeedsMultipart(reason)) if reason.contains("no byte")), "{big:?}");
     let error = all(reading).await.unwrap_err();
     assert!(error.0.contains("sent nothing"), "{error}");
     server.resume();
@@ -228,7 +228,7 @@ async fn an_expected_etag_verifies_a_streamed_put() {
     };
     assert!(is_verified(&unnamed.what.0).await && !is_verified(&"0".repeat(32)).await);
     // The server rejects the content because its MD5 differs.
-    assert!(matches!(put(&"0".repeat(32)).await, Err(BucketError::NotAtOnce(_))));
+    assert!(matches!(put(&"0".repeat(32)).await, Err(BucketError::NeedsMultipart(_))));
 }
 
 #[tokio::test]

@@ -163,11 +163,11 @@ async fn a_body_limit_lowers_the_request_size_down_to_the_smallest_part() {
     let zeros = |mib| content(vec![0; mib * MIB]);
     for (mib, limit) in [(20, 16), (12, 8)] {
         let result = bucket.put(&key("new"), zeros(mib), &tagged(), &Condition::Absent).await;
-        assert!(matches!(result, Err(BucketError::NotAtOnce(_))), "{result:?}");
+        assert!(matches!(result, Err(BucketError::NeedsMultipart(_))), "{result:?}");
         assert_eq!(bucket.limits().max_put, limit << 20);
     }
     let upload = Upload { key: key("new"), id: "u".into() };
-    assert!(matches!(bucket.put_part(&upload, 1, 0, zeros(8)).await, Err(BucketError::NotAtOnce(_))));
+    assert!(matches!(bucket.put_part(&upload, 1, 0, zeros(8)).await, Err(BucketError::NeedsMultipart(_))));
     let error = bucket.put_part(&upload, 1, 0, zeros(5)).await.unwrap_err();
     assert!(matches!(&error, BucketError::Unsuitable(why) if why.contains("raise the body size limit")), "{error}");
     assert_eq!(bucket.behavior().max_body, Some(5 << 20));
@@ -180,7 +180,7 @@ async fn a_rejected_part_number_lowers_the_part_limit() {
     let upload = Upload { key: key("new"), id: "u".into() };
     assert!(matches!(bucket.put_part(&upload, 1000, 0, content("v")).await, Err(BucketError::Unavailable { .. })));
     assert_eq!(bucket.limits().max_parts, 10_000);
-    assert!(matches!(bucket.put_part(&upload, 1001, 0, content("v")).await, Err(BucketError::NotAtOnce(_))));
+    assert!(matches!(bucket.put_part(&upload, 1001, 0, content("v")).await, Err(BucketError::NeedsMultipart(_))));
     assert_eq!(bucket.limits().max_parts, 1000);
 }
 
@@ -314,20 +314,20 @@ async fn an_object_is_relabelled_only_if_its_storage_class_stays() {
         request.line.starts_with("HEAD").then(|| (200, headers, String::new()))
     })
     .await;
-    assert!(bucket.can_relabel(&key("old")).await.unwrap());
+    assert!(bucket.can_update_metadata(&key("old")).await.unwrap());
     *class.lock() = "STANDARD_IA";
-    assert!(!bucket.can_relabel(&key("old")).await.unwrap());
-    assert!(bucket.with_options(options("STANDARD_IA")).can_relabel(&key("old")).await.unwrap());
+    assert!(!bucket.can_update_metadata(&key("old")).await.unwrap());
+    assert!(bucket.with_options(options("STANDARD_IA")).can_update_metadata(&key("old")).await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_object_is_relabelled_once_versioning_is_enabled() {
     let fixture = crate::bucket::setup::on_s3().await;
     put(&*fixture.bucket, "earlier", "v").await;
-    assert!(fixture.bucket.can_relabel(&key("earlier")).await.unwrap());
+    assert!(fixture.bucket.can_update_metadata(&key("earlier")).await.unwrap());
     testkit::Bucket::new(&fixture.endpoint(), fixture.bucket.name()).keep_versions().await;
     put(&*fixture.bucket, "later", "v").await;
     for name in ["earlier", "later"] {
-        assert!(!fixture.bucket.can_relabel(&key(name)).await.unwrap(), "{name}");
+        assert!(!fixture.bucket.can_update_metadata(&key(name)).await.unwrap(), "{name}");
     }
 }

@@ -9,7 +9,7 @@ use crate::log::record::{CanonicalRecord, Position};
 use crate::log::total::Total;
 use crate::subject::Filter;
 use crate::wire::batch::Slot;
-use crate::wire::pull::{Floor, Want};
+use crate::wire::pull::{Want, Watermark};
 
 fn author() -> PublicKey {
     SigningKey::from_bytes(&[1; 32]).verifying_key().into()
@@ -43,13 +43,13 @@ fn samples() -> Vec<(&'static str, Frame)> {
         settled: None,
     };
     let empty = LogState { closed: false, head: None, pending: None, consumed: true, ..state.clone() };
-    let floor = Floor { filter: filter.clone(), through: position(14, 15) };
+    let floor = Watermark { filter: filter.clone(), through: position(14, 15) };
     let mut settled = Progress::default();
     [0, 1, 3, 300, 301].into_iter().for_each(|entry| settled.insert(entry));
     let (about, settled) = (LogDescriptor::bucket(author(), 3, "b"), Some(settled));
     let bucket = LogState { descriptor: about, through: Position::default(), settled, ..empty.clone() };
     let pull = |next, held, want| Frame::Pull(Pull { log: descriptor().id(), next: OpSeq(next), held, want });
-    let messages = |floors| Want::Messages { filter: filter.clone(), floors };
+    let messages = |watermarks| Want::Messages { filter: filter.clone(), watermarks };
     let proven = Slot::Proven(Bytes::from_static(b"b.c"), record.proof());
     let slots = vec![Slot::Gone, Slot::Present(record, parts), Slot::LeftOut, proven];
     vec![

@@ -62,7 +62,7 @@ fn dropped_records_are_distinguished_from_unwanted_ones() {
 fn records_below_a_watermark_are_left_out() {
     let all = [record(1, "a.x"), record(2, "a.y"), record(3, "a.z")];
     let operation = operation(&all);
-    let watermarks = vec![Floor { filter: filter("a.x"), through: Position { seq: SourceSeq(2), time: 20 } }];
+    let watermarks = vec![Watermark { filter: filter("a.x"), through: Position { seq: SourceSeq(2), time: 20 } }];
     let selection = Selection::new(filter("a.>"), watermarks, &filter(">"));
     assert!(!selection.is_below_watermarks(all[0].position), "the watermark does not cover a.y");
     assert_eq!(selection.select(&operation, &all), [Selected::LeftOut, Selected::Record(1), Selected::Record(2)]);
@@ -78,7 +78,7 @@ fn replica_proves_unwanted_records_and_marks_missing_ones() {
     assert_eq!(selected, [Selected::Record(0), Selected::Proven(1), Selected::Gone]);
     let Err(crate::wire::Absent::Proven(subject, proof)) = selected[1].slot(&all) else { panic!("no proof") };
     assert_eq!((subject, proof.digest(subject)), (&b"a.y"[..], all[1].record.digest()));
-    let watermark = Floor { filter: whole.clone(), through: all[2].position };
+    let watermark = Watermark { filter: whole.clone(), through: all[2].position };
     let known = Selection::new(filter("a.x"), vec![watermark], &whole);
     assert_eq!(known.select_at_replica(&operation, &[], None), [Selected::LeftOut; 3]);
 }

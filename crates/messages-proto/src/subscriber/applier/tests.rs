@@ -69,8 +69,8 @@ impl Author {
     }
 }
 
-fn applier_of(text: &str, floors: Vec<Floor>, durable: Cursor, found: FoundRecords) -> Applier {
-    Applier::new((key().verifying_key().into(), LOG, filter("a.>")), filter(text), floors, durable, found)
+fn applier_of(text: &str, watermarks: Vec<Watermark>, durable: Cursor, found: FoundRecords) -> Applier {
+    Applier::new((key().verifying_key().into(), LOG, filter("a.>")), filter(text), watermarks, durable, found)
 }
 
 fn applier() -> Applier {
@@ -190,9 +190,9 @@ fn possible_losses_are_bounded_and_counted_separately() {
         (applier.lost(), applier.possible_losses())
     };
     // The stream has only assigned twelve sequences.
-    let certain = Lost { unsealed: 4, unfetched: 1, unreplicable: 1 };
-    assert_eq!(of("a.>"), (certain, Lost { unsealed: 12, ..Lost::default() }));
-    assert_eq!(of("a.x"), (Lost::default(), Lost { unsealed: 16, ..certain }), "their subjects are unknown");
+    let certain = Lost { unsigned: 4, unfetched: 1, unreplicable: 1 };
+    assert_eq!(of("a.>"), (certain, Lost { unsigned: 12, ..Lost::default() }));
+    assert_eq!(of("a.x"), (Lost::default(), Lost { unsigned: 16, ..certain }), "their subjects are unknown");
 }
 
 // Rejected batches leave the applier unchanged, so a valid batch is still accepted.
@@ -394,7 +394,7 @@ fn pruned_records_below_a_watermark_are_not_lost() {
     for (through, gone) in [(4, 0), (3, 3)] {
         let mut author = Author::new();
         author.batch(&[1, 2, 3]);
-        let watermark = Floor { filter: filter("a.>"), through: at(through) };
+        let watermark = Watermark { filter: filter("a.>"), through: at(through) };
         let mut applier = applier_of("a.x", vec![watermark], Cursor::default(), FoundRecords::default());
         applier.pruned(OpSeq(1)).unwrap();
         assert_eq!(sources(&applier.receive(author.batch(&[4, 5])).unwrap()).last(), Some(&5));
@@ -454,7 +454,7 @@ fn a_commit_covers_the_stored_messages_that_a_watermark_skips() {
     for seq in 1..=3 {
         found.push_at(b"a.x", at(seq), LocalSeq(seq + 100));
     }
-    let watermark = Floor { filter: filter("a.>"), through: at(3) };
+    let watermark = Watermark { filter: filter("a.>"), through: at(3) };
     let (mut author, mut applier) = (Author::new(), applier_of("a.>", vec![watermark], Cursor::default(), found));
     for (seqs, local) in [(&[1, 2][..], 102), (&[3], 103)] {
         let mut write = applier.accept(author.batch(seqs)).unwrap();

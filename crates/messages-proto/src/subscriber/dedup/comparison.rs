@@ -2,7 +2,7 @@
 
 use rhio_core::id::{LocalSeq, OpSeq};
 use rhio_core::log::record::Position;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 
 use super::continuation::{BACKLOG_GRACE, SIGNING_GRACE};
 use super::error::{DedupError, Recheck};
@@ -47,7 +47,7 @@ pub async fn compare<I: Io>(
     }
     let comparison = Comparison::new(target, predecessors, point, recheck);
     let Outcome { guard, uncompared_until, twins_end } =
-        comparison.find_watermarks(&mut point.floors, &mut point.found).await?;
+        comparison.find_watermarks(&mut point.watermarks, &mut point.found).await?;
     if twins_end.is_some() || refuted.is_some() {
         // The new record would hide a loss since the checkpoint was loaded.
         if refuted.is_none() && lost_twins(target.io).await?.is_some() {
@@ -107,10 +107,10 @@ impl<'a, I: Io> Comparison<'a, I> {
         point: &ResumePoint,
         recheck: Recheck,
     ) -> Self {
-        let is_whole = |watermark: &&Floor| {
+        let is_whole = |watermark: &&Watermark| {
             watermark.filter.covers(&target.scope.filter) || target.is_log_within(&watermark.filter)
         };
-        let whole = point.floors.iter().filter(is_whole).map(|watermark| watermark.through);
+        let whole = point.watermarks.iter().filter(is_whole).map(|watermark| watermark.through);
         let covered: Vec<Position> = whole.chain([point.cursor.through]).collect();
         let reached = covered.iter().map(|through| through.time).max().unwrap_or_default();
         Self {
@@ -128,7 +128,7 @@ impl<'a, I: Io> Comparison<'a, I> {
 
     async fn find_watermarks(
         &self,
-        watermarks: &mut Vec<Floor>,
+        watermarks: &mut Vec<Watermark>,
         found: &mut FoundRecords,
     ) -> Result<Outcome, I::Error> {
         let Target { io, log, start, .. } = *self.target;
@@ -261,7 +261,7 @@ impl<'a, I: Io> Comparison<'a, I> {
         &self,
         twins: &Twins<'_, I>,
         seen: Option<OpSeq>,
-        watermarks: &mut Vec<Floor>,
+        watermarks: &mut Vec<Watermark>,
     ) -> Result<Trust, I::Error> {
         let Self { target, cursor, reached, presumed_start, .. } = *self;
         let search = HoleSearch { target, twins, cursor, reached, presumed_start, seen };

@@ -3,7 +3,7 @@
 use rhio_core::id::OpSeq;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
-use rhio_core::wire::{Batch, Floor, LogState, Slot};
+use rhio_core::wire::{Batch, LogState, Slot, Watermark};
 
 use super::error::{DedupError, Recheck};
 use super::io::Rival;
@@ -28,9 +28,9 @@ pub struct DedupGuard {
     /// The timestamp up to which the subscriber had the log's messages, if the destination was scanned only from there.
     pub(super) scanned_from: Option<u64>,
     /// The checkpoints of earlier authors that are probably in the same source stream, and that no twin confirms or refutes.
-    pub(super) unverified: Vec<Floor>,
+    pub(super) unverified: Vec<Watermark>,
     /// The session's watermarks, if there are such checkpoints.
-    watermarks: Vec<Floor>,
+    watermarks: Vec<Watermark>,
 }
 
 impl DedupGuard {
@@ -48,7 +48,7 @@ impl DedupGuard {
 
     /// Sets the watermarks below which the session writes nothing.
     #[must_use]
-    pub fn with_watermarks(self, watermarks: &[Floor]) -> Self {
+    pub fn with_watermarks(self, watermarks: &[Watermark]) -> Self {
         if self.unverified.is_empty() { self } else { Self { watermarks: watermarks.to_vec(), ..self } }
     }
 
@@ -81,7 +81,7 @@ impl DedupGuard {
     fn check_unverified(&self, operation: &Operation, batch: &Batch) -> Result<(), DedupError> {
         for (entry, slot) in operation.records().iter().zip(&batch.slots) {
             let Slot::Present(record, _) = slot else { continue };
-            let covers = |watermark: &&Floor| watermark.holds(entry.position, record.subject());
+            let covers = |watermark: &&Watermark| watermark.holds(entry.position, record.subject());
             if let Some(latest) = self.unverified.iter().filter(covers).max_by_key(|watermark| watermark.through.seq)
                 && !self.watermarks.iter().any(|watermark| covers(&watermark))
             {

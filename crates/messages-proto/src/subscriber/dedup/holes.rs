@@ -18,7 +18,7 @@ use inventory::Inventory;
 use reading::{Pass, Reading, is_store};
 use rhio_core::id::{LocalSeq, OpSeq};
 use rhio_core::log::record::Position;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 
 use super::error::DedupError;
 use super::io::Io;
@@ -42,7 +42,7 @@ pub(super) struct HoleSearch<'a, I: Io> {
 impl<I: Io> HoleSearch<'_, I> {
     /// The watermark that the unattributed messages seem to give, if a hole refutes it or the log pauses before it.
     /// Fails while the provider's logs end too early to decide.
-    pub async fn find(&self) -> Result<Option<Floor>, I::Error> {
+    pub async fn find(&self) -> Result<Option<Watermark>, I::Error> {
         let Self { target, twins, cursor, reached, presumed_start, seen } = *self;
         let Some(newest) = twins.newest_unattributed.filter(|newest| *newest > cursor.through.time) else {
             return Ok(None);

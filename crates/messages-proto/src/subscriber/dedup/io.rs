@@ -10,7 +10,7 @@ use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
-use rhio_core::wire::{Floor, LogState};
+use rhio_core::wire::{LogState, Watermark};
 
 use super::error::DedupError;
 use super::listing::Next;
@@ -194,7 +194,7 @@ pub trait State: Driver {
 #[derive(Clone, Debug)]
 pub enum Payloads {
     None,
-    Above(Floor),
+    Above(Watermark),
 }
 
 /// The node that serves the author's logs.

@@ -9,7 +9,7 @@ use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_core::log::operation::Head;
 use rhio_core::log::record::Position;
 use rhio_core::subject::Filter;
-use rhio_core::wire::{Floor, Slot};
+use rhio_core::wire::{Slot, Watermark};
 
 use super::io::{Io, Payloads, StreamState};
 use super::target::Target;
@@ -118,7 +118,7 @@ pub(super) struct Overtaken {
 
 impl Overtaken {
     /// Ends the watermarks before the record. The applier then reorders the later twins, as it does its own writes.
-    pub fn apply(self, watermarks: &mut [Floor], found: &mut FoundRecords) {
+    pub fn apply(self, watermarks: &mut [Watermark], found: &mut FoundRecords) {
         for watermark in watermarks.iter_mut().filter(|watermark| precedes(self.record, watermark.through)) {
             watermark.through = self.record.just_before();
         }

@@ -11,7 +11,7 @@ use rhio_core::settings::overlap::SubscriptionScope;
 use rhio_core::settings::start::Start;
 use rhio_core::subject::Filter;
 use rhio_core::subject::map::SubjectMap;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 
 use super::io::Io;
 use crate::subscriber::readers::StoredMessage;
@@ -80,8 +80,8 @@ pub struct Target<'a, I> {
 
 impl<I> Target<'_, I> {
     /// A watermark for all of the subscription's subjects.
-    pub(super) fn watermark(&self, through: Position) -> Floor {
-        Floor { filter: self.scope.filter.clone(), through }
+    pub(super) fn watermark(&self, through: Position) -> Watermark {
+        Watermark { filter: self.scope.filter.clone(), through }
     }
 
     /// Whether a filter has every subject that the log publishes.

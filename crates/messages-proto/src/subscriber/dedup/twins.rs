@@ -8,7 +8,7 @@ use rhio_core::id::{Digest, LocalSeq};
 use rhio_core::log::manifest::ManifestEntry;
 use rhio_core::log::record::{CanonicalRecord, Position};
 use rhio_core::subject::Filter;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 
 use super::io::{Io, Rival};
 use super::other_logs::{self, OtherLog};
@@ -45,11 +45,11 @@ struct Match {
 
 #[derive(Default)]
 pub(super) struct Watermarks {
-    pub verified: Vec<Floor>,
+    pub verified: Vec<Watermark>,
     /// The checkpoints that are probably in the same source stream, and list no record to compare the log with.
-    pub unverified: Vec<Floor>,
+    pub unverified: Vec<Watermark>,
     /// Those of [unrecorded](Twins::is_unrecorded) twins. They may not hold for the subjects of an earlier filter.
-    pub unrecorded: Vec<Floor>,
+    pub unrecorded: Vec<Watermark>,
 }
 
 /// A writer of twins.
@@ -218,7 +218,7 @@ impl<'a, I: Io> Twins<'a, I> {
     }
 
     /// The watermark of the unrecorded messages from the log's own stream.
-    pub fn unrecorded(&self) -> Option<Floor> {
+    pub fn unrecorded(&self) -> Option<Watermark> {
         self.last_unrecorded.map(|through| self.target.watermark(through))
     }
 
@@ -391,7 +391,7 @@ impl<'a, I: Io> Twins<'a, I> {
                 if (!candidate.needs_verification || self.has_digest(candidate.twin, candidate.record.digest).await?)
                     && self.is_stored(candidate.twin).await?
                 {
-                    kind.push(Floor { filter: filter.clone(), through: candidate.record.position });
+                    kind.push(Watermark { filter: filter.clone(), through: candidate.record.position });
                     break;
                 }
             }
@@ -411,8 +411,8 @@ impl<'a, I: Io> Twins<'a, I> {
             }
             let filter = log.filter.clone();
             match evidence.verdict(self.target, log).await? {
-                Verdict::Same => verified.push(Floor { filter, through: last.position }),
-                Verdict::Probable => unverified.push(Floor { filter, through: log.through }),
+                Verdict::Same => verified.push(Watermark { filter, through: last.position }),
+                Verdict::Probable => unverified.push(Watermark { filter, through: log.through }),
                 Verdict::Different => {}
             }
         }

@@ -1,7 +1,7 @@
 //! Where no message can decide whether a watermark holds, the operator does with the subscription's `start`.
 
 use rhio_core::settings::start::Start;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 
 use super::error::DedupError;
 
@@ -17,7 +17,7 @@ pub(super) enum Trust {
 }
 
 /// Adds the doubtful watermarks that `start` confirms, and returns those that it leaves open.
-pub(super) fn apply_start(start: Start, doubtful: Vec<Floor>, watermarks: &mut Vec<Floor>) -> Vec<Floor> {
+pub(super) fn apply_start(start: Start, doubtful: Vec<Watermark>, watermarks: &mut Vec<Watermark>) -> Vec<Watermark> {
     let mut undecided = Vec::new();
     for watermark in doubtful {
         match start {
@@ -33,8 +33,8 @@ pub(super) fn apply_start(start: Start, doubtful: Vec<Floor>, watermarks: &mut V
 /// which its messages look like this subscription's.
 pub(super) fn refuse_unrecorded(
     start: Start,
-    unrecorded: Vec<Floor>,
-    watermarks: &mut Vec<Floor>,
+    unrecorded: Vec<Watermark>,
+    watermarks: &mut Vec<Watermark>,
 ) -> Result<(), DedupError> {
     let through = apply_start(start, unrecorded, watermarks).iter().map(|watermark| watermark.through.seq).max();
     through.map_or(Ok(()), |through| Err(DedupError::Unrecorded(through)))
@@ -43,8 +43,8 @@ pub(super) fn refuse_unrecorded(
 /// Fails on a watermark that a hole refutes, unless `start` decides.
 pub(super) fn refuse_refuted(
     start: Start,
-    refuted: Option<Floor>,
-    watermarks: &mut Vec<Floor>,
+    refuted: Option<Watermark>,
+    watermarks: &mut Vec<Watermark>,
 ) -> Result<Trust, DedupError> {
     if refuted.is_some() && start == FROM_THE_BEGINNING {
         watermarks.clear();

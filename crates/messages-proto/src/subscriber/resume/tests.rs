@@ -137,11 +137,11 @@ impl LocalStream for Node {
         &self,
         _log: &LogDescriptor,
         after: LocalSeq,
-        floors: &[Floor],
+        watermarks: &[Watermark],
     ) -> Result<(FoundRecords, Option<Position>), !> {
         let mut scans = self.scans.borrow_mut();
         let mut now = if scans.len() > 1 { scans.remove(0) } else { scans.first().cloned().unwrap_or_default() };
-        now.retain(|seq| !floors.iter().any(|watermark| watermark.holds(at(*seq), b"a.x")));
+        now.retain(|seq| !watermarks.iter().any(|watermark| watermark.holds(at(*seq), b"a.x")));
         let mut found = FoundRecords::default();
         (1..).zip(&now).for_each(|(n, seq)| found.push_at(b"a.x", at(*seq), LocalSeq(after.0 + self.left + n)));
         Ok((found, now.first().map(|seq| at(*seq))))
@@ -171,7 +171,7 @@ fn confirmed_commit_is_the_checkpoint() {
     let node = Node::with(&log, &[(0, 5), (1, 9)], &[9]);
     let resumed = node.load(&log, false);
     assert_eq!((resumed.cursor, resumed.state_seq), (cursor(1, 9), 2));
-    assert!(resumed.floors.is_empty() && resumed.found.is_empty());
+    assert!(resumed.watermarks.is_empty() && resumed.found.is_empty());
     assert_eq!((node.commits.borrow().len(), *node.waits.borrow()), (2, 0));
 }
 
@@ -196,29 +196,29 @@ fn a_record_beyond_a_lost_commit_does_not_cover_those_before_it() {
     let log = log(1, "a.>");
     let node = Node { left: 6, drops_consumed: true, ..Node::with(&log, &[(0, 5)], &[]) };
     node.scans.borrow_mut().push(vec![7, 8]);
-    assert!(node.load(&log, false).floors.is_empty());
+    assert!(node.load(&log, false).watermarks.is_empty());
 }
 
 #[test]
 fn without_a_checkpoint_the_first_found_record_sets_the_watermark() {
-    let (log, watermark) = (log(1, "a.>"), |seq| Floor { filter: Filter::parse("a.>").unwrap(), through: at(seq) });
+    let (log, watermark) = (log(1, "a.>"), |seq| Watermark { filter: Filter::parse("a.>").unwrap(), through: at(seq) });
     let node = Node { left: 6, ..Node::with(&log, &[(1, 5)], &[]) };
     node.scans.borrow_mut().push(vec![7, 8]);
     let resumed = node.load(&log, false);
     assert_eq!((resumed.cursor, resumed.state_seq), (Cursor::default(), 0));
     assert!(node.commits.borrow().is_empty(), "unconfirmed commits are deleted");
-    let expected = Floor { through: Position { time: 70, ..at(6) }, ..watermark(6) };
-    assert_eq!(resumed.floors, std::slice::from_ref(&expected));
+    let expected = Watermark { through: Position { time: 70, ..at(6) }, ..watermark(6) };
+    assert_eq!(resumed.watermarks, std::slice::from_ref(&expected));
     // An unknown log, then a known log without commits.
     let unknown = Node { known: vec![], ..node };
-    assert_eq!(unknown.load(&log, false).floors, std::slice::from_ref(&expected));
+    assert_eq!(unknown.load(&log, false).watermarks, std::slice::from_ref(&expected));
     let fresh = Node { known: vec![log.clone()], ..unknown };
-    assert!(fresh.load(&log, false).floors.is_empty());
+    assert!(fresh.load(&log, false).watermarks.is_empty());
     let queue = Node { drops_consumed: true, ..fresh };
-    assert_eq!(queue.load(&log, false).floors, [expected]);
+    assert_eq!(queue.load(&log, false).watermarks, [expected]);
     // Nothing was ever removed, so the earlier records went to a previous incarnation of the destination.
     let whole = Node { is_whole: true, ..queue };
-    assert!(whole.load(&log, false).floors.is_empty());
+    assert!(whole.load(&log, false).watermarks.is_empty());
 }
 
 #[test]
@@ -227,9 +227,9 @@ fn records_evicted_after_the_checkpoint_count_as_stored() {
     let before_first = |first| {
         let node = Node { first: Some(first), left: 1, ..Node::with(&log, &[(1, 9)], &[9]) };
         node.scans.borrow_mut().push(vec![31, 32]);
-        node.load(&log, false).floors
+        node.load(&log, false).watermarks
     };
-    assert_eq!(before_first(11), [Floor { through: Position { time: 310, ..at(30) }, ..watermark("a.>", 30) }]);
+    assert_eq!(before_first(11), [Watermark { through: Position { time: 310, ..at(30) }, ..watermark("a.>", 30) }]);
     assert!(before_first(10).is_empty(), "nothing was evicted, so earlier records are missing");
 }
 
@@ -239,7 +239,7 @@ fn missing_jobs_count_as_consumed_only_before_more_than_can_overtake_one() {
     let watermarks = |found: &[u64]| {
         let queue = Node { drops_consumed: true, left: 1, max_overtaking_jobs: 2, ..Node::with(&log, &[(1, 9)], &[9]) };
         queue.scans.borrow_mut().push(found.to_vec());
-        queue.load(&log, false).floors.iter().map(|watermark| watermark.through.seq.0).collect::<Vec<_>>()
+        queue.load(&log, false).watermarks.iter().map(|watermark| watermark.through.seq.0).collect::<Vec<_>>()
     };
     assert_eq!(watermarks(&[31, 32, 33]), [30]);
     assert!(watermarks(&[31, 32]).is_empty());
@@ -256,7 +256,7 @@ fn related_log_contributes_its_watermark_and_destination_sequence() {
     node.held = vec![(20, at(40))];
     let resumed = node.load(&new, false);
     assert_eq!(resumed.cursor, cursor(0, 20));
-    assert_eq!(resumed.floors, [Floor { filter: Filter::parse("a.>").unwrap(), through: at(40) }]);
+    assert_eq!(resumed.watermarks, [Watermark { filter: Filter::parse("a.>").unwrap(), through: at(40) }]);
     // A log that is further behind inherits the other log's destination sequence.
     let mut node = Node::with(&old, &[(4, 20)], &[20]);
     node.known.push(new.clone());
@@ -269,8 +269,8 @@ fn earlier(filter: &str, is_wider: bool, log: &LogDescriptor, commits: &[(u64, u
     EarlierSubscription { is_narrower: Some(&filter) != log.filter(), filter, is_wider, copies }
 }
 
-fn watermark(filter: &str, seq: u64) -> Floor {
-    Floor { filter: Filter::parse(filter).unwrap(), through: at(seq) }
+fn watermark(filter: &str, seq: u64) -> Watermark {
+    Watermark { filter: Filter::parse(filter).unwrap(), through: at(seq) }
 }
 
 #[test]
@@ -282,18 +282,18 @@ fn records_from_an_earlier_filter_are_skipped_and_kept() {
     node.scans.borrow_mut().push(vec![38, 43]);
     let resumed = node.load_with_earlier(&narrow, &log, false);
     assert_eq!((resumed.cursor, resumed.state_seq), (Cursor { local: LocalSeq(20), ..Cursor::default() }, 0));
-    assert_eq!(resumed.floors, [watermark("a.>", 40)]);
+    assert_eq!(resumed.watermarks, [watermark("a.>", 40)]);
     assert_eq!(resumed.found.since(at(0)).collect::<Vec<_>>(), [(at(43), LocalSeq(21))]);
     assert!(resumed.found.fixed);
     // The watermark applies until the current subscription catches up.
     node.commit(&log, &[(3, 25)]);
     let mut node = Node { held: vec![(20, at(0)), (25, at(0))], ..node };
     let resumed = node.load_with_earlier(&narrow, &log, false);
-    assert_eq!((resumed.cursor, resumed.floors.len()), (cursor(3, 25), 1));
+    assert_eq!((resumed.cursor, resumed.watermarks.len()), (cursor(3, 25), 1));
     assert_eq!(resumed.found.since(at(0)).next(), Some((at(43), LocalSeq(21))), "scans from the earlier checkpoint");
     node.commit(&log, &[(4, 25)]);
     let resumed = node.load_with_earlier(&narrow, &log, false);
-    assert!(resumed.floors.is_empty() && !resumed.found.fixed);
+    assert!(resumed.watermarks.is_empty() && !resumed.found.fixed);
     assert!(narrow[0].copies.commits.borrow().is_empty(), "superseded commits are retired");
 }
 
@@ -302,7 +302,7 @@ fn wider_filter_keeps_its_last_checkpoint() {
     let log = log(1, "a.>");
     let wide = earlier("a.x", true, &log, &[(3, 15), (4, 20)]);
     let node = Node::with(&log, &[(4, 20)], &[20]);
-    assert!(node.load_with_earlier(std::slice::from_ref(&wide), &log, false).floors.is_empty());
+    assert!(node.load_with_earlier(std::slice::from_ref(&wide), &log, false).watermarks.is_empty());
     let kept: Vec<_> = wide.copies.commits.borrow().iter().map(|(_, commit)| commit.cursor).collect();
     assert_eq!(kept, [cursor(4, 20)]);
     // The wider filter resumes and scans from its own checkpoint, and skips what the narrower one replicated.
@@ -311,7 +311,7 @@ fn wider_filter_keeps_its_last_checkpoint() {
     back.scans.borrow_mut().push(vec![41, 91]);
     let resumed = back.load_with_earlier(&[narrow], &log, false);
     assert_eq!(
-        (resumed.cursor, resumed.floors),
+        (resumed.cursor, resumed.watermarks),
         (Cursor { local: LocalSeq(50), ..cursor(4, 20) }, vec![watermark("a.x", 90)])
     );
     assert_eq!(resumed.found.since(at(0)).collect::<Vec<_>>(), [(at(91), LocalSeq(21))]);
@@ -321,16 +321,18 @@ fn wider_filter_keeps_its_last_checkpoint() {
 fn first_record_of_a_queue_covers_only_its_writers_filter() {
     let log = log(1, ">");
     let node = Node { drops_consumed: true, left: 1, ..Node::with(&log, &[], &[20]) };
-    let before =
-        |filter, seq: u64| Floor { through: Position { time: (seq + 1) * 10, ..at(seq) }, ..watermark(filter, seq) };
-    let floors = |first, earlier: &[EarlierSubscription<Node>]| {
+    let before = |filter, seq: u64| Watermark {
+        through: Position { time: (seq + 1) * 10, ..at(seq) },
+        ..watermark(filter, seq)
+    };
+    let watermarks = |first, earlier: &[EarlierSubscription<Node>]| {
         *node.scans.borrow_mut() = vec![vec![first]];
-        node.load_with_earlier(earlier, &log, false).floors
+        node.load_with_earlier(earlier, &log, false).watermarks
     };
     let (b, c) = (|| earlier("b.>", false, &log, &[(4, 20)]), || earlier("c.>", false, &log, &[(3, 20)]));
-    assert_eq!(floors(43, &[b()]), [watermark("b.>", 40), before("b.>", 42)]);
-    assert_eq!(floors(12, &[b()]), [watermark("b.>", 40), before(">", 11)], "the current subscription wrote it");
-    assert_eq!(floors(43, &[b(), c()]), [watermark("b.>", 40), watermark("c.>", 30)]);
+    assert_eq!(watermarks(43, &[b()]), [watermark("b.>", 40), before("b.>", 42)]);
+    assert_eq!(watermarks(12, &[b()]), [watermark("b.>", 40), before(">", 11)], "the current subscription wrote it");
+    assert_eq!(watermarks(43, &[b(), c()]), [watermark("b.>", 40), watermark("c.>", 30)]);
 }
 
 #[test]
@@ -371,7 +373,7 @@ fn record_at_the_first_destination_sequence_sets_no_watermark() {
     let log = log(1, "a.>");
     let node = Node::with(&log, &[(0, 5)], &[]);
     node.scans.borrow_mut().push(vec![7, 8]);
-    assert!(node.load(&log, false).floors.is_empty());
+    assert!(node.load(&log, false).watermarks.is_empty());
 }
 
 #[test]
@@ -385,7 +387,7 @@ fn losses_from_an_earlier_incarnation_are_reported_once() {
     node.commits.borrow_mut().iter_mut().for_each(|(_, commit)| commit.cursor.total.items = commit.cursor.local.0);
     assert_eq!(node.load(&next("other"), false).bygone, 0, "another stream's log may still be active");
     let resumed = node.load(&next("s"), false);
-    assert_eq!((resumed.bygone, resumed.cursor, resumed.floors), (4, Cursor::default(), vec![]));
+    assert_eq!((resumed.bygone, resumed.cursor, resumed.watermarks), (4, Cursor::default(), vec![]));
     assert_eq!(node.load(&next("s"), false).bygone, 0);
 }
 
@@ -394,5 +396,5 @@ fn a_record_right_after_the_checkpoint_of_a_queue_does_not_cover_its_predecessor
     let log = log(1, "a.>");
     let node = Node { drops_consumed: true, ..Node::with(&log, &[(1, 9)], &[9]) };
     node.scans.borrow_mut().push(vec![12, 13]);
-    assert!(node.load(&log, false).floors.is_empty());
+    assert!(node.load(&log, false).watermarks.is_empty());
 }

@@ -249,13 +249,13 @@ impl Site {
             restored_at: 0,
         };
         let found = FoundRecords::default();
-        let mut point = ResumePoint { cursor: self.cursor, state_seq: 0, found, floors: Vec::new(), bygone: 0 };
+        let mut point = ResumePoint { cursor: self.cursor, state_seq: 0, found, watermarks: Vec::new(), bygone: 0 };
         let predecessors = now(other_logs::predecessors(&target))?;
         let guard = now(compare(&target, &predecessors, &mut point, self.recheck, None))?;
-        let mut watermarks: Vec<_> = point.floors.iter().map(|watermark| watermark.through.seq.0).collect();
+        let mut watermarks: Vec<_> = point.watermarks.iter().map(|watermark| watermark.through.seq.0).collect();
         watermarks.dedup();
         let uncommitted = point.found.since(Position::default()).map(|(position, _)| position.seq.0).collect();
-        Ok(Compared { watermarks, uncommitted, guard: guard.map(|guard| guard.with_watermarks(&point.floors)) })
+        Ok(Compared { watermarks, uncommitted, guard: guard.map(|guard| guard.with_watermarks(&point.watermarks)) })
     }
 
     pub fn watermarks(&self) -> Result<Vec<u64>, DedupError> {

@@ -360,7 +360,7 @@ impl Session {
     fn report_gap(&mut self, next: Position, gone: u64) {
         if let Some(UnsignedLoss { count, is_history }) = self.ingest.gap(next, gone) {
             let absence = if is_history { Absence::History } else { Absence::Loss };
-            self.publication.status.count_absent(Lost { unsealed: count, ..Lost::default() }, absence);
+            self.publication.status.count_absent(Lost { unsigned: count, ..Lost::default() }, absence);
         }
     }
 }

@@ -99,7 +99,7 @@ impl Session {
             // Subscribers count messages that expired unsigned as a loss, unless the log's first entry reports them.
             let has_backlog = false;
             let unsigned = ingest.polled(&stream.bounds().await?, has_backlog, now_nanos());
-            publication.status.count_possibly_lost(Lost { unsealed: unsigned, ..Lost::default() });
+            publication.status.count_possibly_lost(Lost { unsigned, ..Lost::default() });
         }
         let live = Arc::new(LiveLog::new(descriptor, stream, tail, cx.budgets.rings.join()));
         live.set_pending(follower.pending, false);

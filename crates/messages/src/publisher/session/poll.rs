@@ -133,7 +133,7 @@ impl Session {
         }
         let has_backlog = self.live.progress().borrow().pending != Some(0);
         let unsigned = self.ingest.polled(bounds, has_backlog, now_nanos());
-        self.publication.status.count_possibly_lost(Lost { unsealed: unsigned, ..Lost::default() });
+        self.publication.status.count_possibly_lost(Lost { unsigned, ..Lost::default() });
         if self.ingest.counts_head_gap(bounds) {
             self.report_gap(Position { seq: bounds.first, time: 0 }, follower.lost_before(bounds.first));
         }

@@ -12,7 +12,7 @@ use rhio_core::log::losses::Lost;
 use rhio_core::log::record::Position;
 use rhio_core::settings::overlap::SubscriptionScope;
 use rhio_core::subject::Filter;
-use rhio_core::wire::{Floor, LogState};
+use rhio_core::wire::{LogState, Watermark};
 use rhio_messages_proto::subscriber::applier::{Cursor, EarlyRecords, FoundRecords};
 use rhio_messages_proto::subscriber::dedup::other_logs::OtherLog;
 use rhio_messages_proto::subscriber::dedup::{Scopes, StoredScope, TwinsEnd};
@@ -196,7 +196,7 @@ impl LocalStream for Recovery<'_> {
         &self,
         log: &LogDescriptor,
         after: LocalSeq,
-        watermarks: &[Floor],
+        watermarks: &[Watermark],
     ) -> Result<(FoundRecords, Option<Position>), ApplyError> {
         let subscription = self.subscription;
         // A subscription whose subjects are all left to overlapping ones writes nothing, so it has nothing to find.

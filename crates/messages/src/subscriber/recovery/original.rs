@@ -4,7 +4,7 @@ use rhio_core::id::LocalSeq;
 use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Head;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 use rhio_messages_proto::subscriber::applier::Write;
 use rhio_messages_proto::subscriber::original::Counts;
 use rhio_messages_proto::subscriber::original::deliveries;
@@ -29,7 +29,7 @@ pub struct Target<'a> {
     /// The destination stream's id, which is the first `Created` time under which rhio saw it.
     pub destination: u64,
     /// The source positions up to which the subscription wants no messages.
-    pub watermarks: Vec<Floor>,
+    pub watermarks: Vec<Watermark>,
     /// Messages that the destination has dropped from its start are wanted again.
     pub is_resync: bool,
 }

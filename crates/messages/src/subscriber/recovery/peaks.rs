@@ -3,7 +3,7 @@
 use rhio_core::id::LogId;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 use rhio_messages_proto::identity::peaks::merge;
 use rhio_messages_proto::subscriber::peaks;
 use rhio_messages_proto::subscriber::peaks::StoredPeaks;
@@ -22,7 +22,7 @@ pub async fn store(state: &StateStore, log: LogId, subscription: &str, new: Vec<
 }
 
 /// The watermarks from the peaks of the subscription's other logs.
-pub async fn watermarks(recovery: &Recovery<'_>) -> Result<Vec<Floor>, ApplyError> {
+pub async fn watermarks(recovery: &Recovery<'_>) -> Result<Vec<Watermark>, ApplyError> {
     let known: Vec<_> = recovery.subscription.replicas.all().iter().map(|copy| copy.descriptor.clone()).collect();
     peaks::watermarks(recovery, &known, recovery.descriptor).await
 }

@@ -1,13 +1,13 @@
 //! The second step in replicating a signed log, after earlier writers are fenced: finds what the destination already has.
 //!
-//! That is the checkpoint, and the watermarks ([`Floor`]) up to which something else has delivered the messages, so
+//! That is the checkpoint, and the watermarks ([`Watermark`]) up to which something else has delivered the messages, so
 //! that they are not written. From these it builds the applier, which verifies the provider's batches.
 
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::peers::grant::{Admission, Offer, RetainedRange};
 use rhio_core::sources::loss_bounds::LossBounds;
 use rhio_core::subject::Filter;
-use rhio_core::wire::{Floor, LogState};
+use rhio_core::wire::{LogState, Watermark};
 use rhio_messages_proto::identity::source::precedes;
 use rhio_messages_proto::subscriber::applier::FoundRecords;
 use rhio_messages_proto::subscriber::applier::{Applier, Cursor};
@@ -48,7 +48,7 @@ pub(super) struct Resumption {
     /// Checks batches while the destination may have their messages from another origin.
     pub guard: Option<DedupGuard>,
     /// The watermarks of the messages that the subscription never wants.
-    pub unwanted: Vec<Floor>,
+    pub unwanted: Vec<Watermark>,
     /// Which missing messages count as lost. `Some` only if the provider is a replica.
     pub loss_bounds: Option<LossBounds>,
 }
@@ -98,7 +98,7 @@ pub(super) async fn recover(
     }
     let (point, transformed, guard) =
         find_stored(opening, &recovery, &target, &filter, *is_interrupted, recheck).await?;
-    let ResumePoint { cursor: checkpoint, state_seq, found, mut floors, .. } = point;
+    let ResumePoint { cursor: checkpoint, state_seq, found, mut watermarks, .. } = point;
     // Recovery has now rewound to before any committed message of this log that a restore had replaced.
     retry.overwritten.take_if(|(of, _)| *of == log);
     retry.has_passed_predecessors = predecessors.iter().all(|other| precedes(other.through, checkpoint.through));
@@ -107,19 +107,19 @@ pub(super) async fn recover(
     let acknowledged = retry.acknowledged(descriptor, sink);
     let losses = acknowledged.map(|kept| kept.writes.losses.clone());
     // A subscription is new without a checkpoint or watermark, apart from the watermark of its own uncommitted writes.
-    let is_new = checkpoint.head.is_none() && floors.len() == usize::from(acknowledged.is_some());
+    let is_new = checkpoint.head.is_none() && watermarks.len() == usize::from(acknowledged.is_some());
     // A message's absence is no loss if a newer one replaced it, or another reader of a queue (`consumed`) took it.
     let removes_by_design = replaces(sink, descriptor) || state.consumed && is_shared(cx, descriptor);
     let absence = AbsenceRule::new(is_new, state.head, removes_by_design);
     // Receipts count those writes only in a queue. Any other stream may have been purged since, and is audited instead.
     let inherited = acknowledged.filter(|_| sink.capabilities().is_queue).map(|kept| kept.stored.clone());
     let tracker =
-        ReceiptTracker::new(sink.created(), &checkpoint, &floors, assignment.start, inherited.unwrap_or_default());
+        ReceiptTracker::new(sink.created(), &checkpoint, &watermarks, assignment.start, inherited.unwrap_or_default());
     // It never wants what its `start` setting skips, or what an overlapping subscription writes in its place.
-    let skipped = assignment.start.map(|through| Floor { filter: subscription.filter.clone(), through });
-    let unwanted: Vec<Floor> = skipped.into_iter().chain(subscription.scope.watermarks()).collect();
-    floors.splice(..0, unwanted.iter().cloned());
-    let guard = guard.map(|guard| guard.with_watermarks(&floors));
+    let skipped = assignment.start.map(|through| Watermark { filter: subscription.filter.clone(), through });
+    let unwanted: Vec<Watermark> = skipped.into_iter().chain(subscription.scope.watermarks()).collect();
+    watermarks.splice(..0, unwanted.iter().cloned());
+    let guard = guard.map(|guard| guard.with_watermarks(&watermarks));
 
     cx.state.put_descriptor(descriptor).await?;
     failpoint::hit("descriptor-stored");
@@ -132,7 +132,7 @@ pub(super) async fn recover(
     let may_reorder = sink.capabilities().deletes && !retry.is_denied() && !subscription.writes.is_idempotent();
     let found = if may_reorder { found } else { found.without_deletes() };
     let mut applier =
-        Applier::new((subscription.author, log, filter), subscription.filter.clone(), floors, checkpoint, found)
+        Applier::new((subscription.author, log, filter), subscription.filter.clone(), watermarks, checkpoint, found)
             .with_history(absence.history_through)
             .with_pending_losses(losses.unwrap_or_default());
     let loss_bounds = loss_bounds(opening);
@@ -173,12 +173,14 @@ async fn find_stored(
     checkpoint::prune_if_full(recovery, point.state_seq, point.cursor.total.items).await?;
     // The previous session's uncommitted writes.
     let acknowledged = retry.acknowledged(descriptor, sink);
-    point.floors.extend(acknowledged.map(|kept| Floor { filter: filter.clone(), through: kept.writes.through }));
+    point
+        .watermarks
+        .extend(acknowledged.map(|kept| Watermark { filter: filter.clone(), through: kept.writes.through }));
     // Related logs, before the source's clock went back.
-    point.floors.extend(peaks::watermarks(recovery).await?);
+    point.watermarks.extend(peaks::watermarks(recovery).await?);
     // No session notices a power cut between two logs. The messages that it took from the earlier one must come first.
     if point.cursor.through.time < *earlier_logs_end
-        && point.floors.iter().all(|floor| floor.through.time < *earlier_logs_end)
+        && point.watermarks.iter().all(|floor| floor.through.time < *earlier_logs_end)
     {
         return Err(ApplyError::DestinationChanged);
     }

@@ -11,7 +11,7 @@ use rhio_core::log::record::Position;
 use rhio_core::ranges::Ranges;
 use rhio_core::receipts::coverage::{CoverageDelta, StoredRangeBuilder, has_losses};
 use rhio_core::receipts::replay::CommitSummary;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 use rhio_messages_proto::identity::source::precedes;
 use rhio_messages_proto::subscriber::applier::{Cursor, Write};
 
@@ -20,7 +20,7 @@ pub(super) struct ReceiptTracker {
     /// The destination's `Created` time.
     created: u64,
     /// The watermarks, and the position up to which the subscription's `start` skips messages.
-    floors: Vec<Position>,
+    watermarks: Vec<Position>,
     start: Option<Position>,
     /// The records that earlier sessions have stored in a work queue or interest stream and not committed. A watermark
     /// skips these records.
@@ -36,9 +36,15 @@ pub(super) struct ReceiptTracker {
 }
 
 impl ReceiptTracker {
-    pub fn new(created: u64, cursor: &Cursor, floors: &[Floor], start: Option<Position>, inherited: Ranges) -> Self {
-        let floors = floors.iter().map(|floor| floor.through).collect();
-        Self { created, floors, start, inherited, head: cursor.head, ..Self::default() }
+    pub fn new(
+        created: u64,
+        cursor: &Cursor,
+        watermarks: &[Watermark],
+        start: Option<Position>,
+        inherited: Ranges,
+    ) -> Self {
+        let watermarks = watermarks.iter().map(|floor| floor.through).collect();
+        Self { created, watermarks, start, inherited, head: cursor.head, ..Self::default() }
     }
 
     /// Adds the current operation. Once it is committed, the destination has its records except the `superseded` ones,
@@ -52,7 +58,7 @@ impl ReceiptTracker {
         let mut stored = stored.iter().filter(|seq| superseded.binary_search(seq).is_err()).peekable();
         let records = operation.records().iter().map(|record| {
             let is_below = |floor: &Position| precedes(record.position, *floor);
-            let is_skipped = self.floors.iter().any(is_below);
+            let is_skipped = self.watermarks.iter().any(is_below);
             // A later log may reuse an inherited sequence for a message that no watermark covers.
             let is_inherited = is_skipped && self.inherited.contains(record.position.seq.0);
             let is_stored = stored.next_if_eq(&&record.position.seq).is_some() || is_inherited;

@@ -171,7 +171,7 @@ impl Removal {
         }
         // With contested keys, unsigned gaps are normal: an author never signs what it has replicated from other nodes.
         let unsigned = if keys.is_contested { 0 } else { self.gaps.unsigned };
-        status.count_possibly_lost(Lost { unsealed: unsigned, ..Lost::default() });
+        status.count_possibly_lost(Lost { unsigned, ..Lost::default() });
         status.count_possibly_missed_deletes(unsigned.saturating_add(self.gaps.unsent));
     }
 

@@ -14,7 +14,7 @@ use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
 use rhio_core::subject::Filter;
 use rhio_core::subject::map::SubjectMap;
-use rhio_core::wire::{Floor, Frame, Pull, Slot, Want};
+use rhio_core::wire::{Frame, Pull, Slot, Want, Watermark};
 use rhio_nats::state::{LogSubject, StateStore};
 use rhio_net::links::Links;
 use rhio_net::stream;
@@ -117,9 +117,9 @@ impl Prober {
             None => self.operation_of(position).await?,
         };
         let filter = Filter::parse(std::str::from_utf8(&self.subjects.to_source(subject.as_bytes())?).ok()?).ok()?;
-        // `floors` keeps the earlier chunks from being sent too. `held: None` skips the check for a diverged log.
+        // `watermarks` keeps the earlier chunks from being sent too. `held: None` skips the check for a diverged log.
         let through = position.just_before();
-        let want = Want::Messages { floors: vec![Floor { filter: filter.clone(), through }], filter };
+        let want = Want::Messages { watermarks: vec![Watermark { filter: filter.clone(), through }], filter };
         let (mut writer, mut reader) = stream::open(&connection).await.ok()?;
         writer.send(&Frame::Pull(Pull { log: self.log, next, held: None, want })).await.ok()?;
         match reader.next().await.ok()?? {

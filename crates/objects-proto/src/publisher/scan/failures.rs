@@ -151,7 +151,7 @@ impl ScanScheduler {
         failure.due = now_ms.saturating_add(delay_ms);
         reason.clone_into(&mut failure.reason);
         failure.seen = if let ScanRequest::Read { seen, .. } = request { Some(seen.clone()) } else { None };
-        failure.hinted = matches!(request, ScanRequest::Glance(_));
+        failure.hinted = matches!(request, ScanRequest::CheckKey(_));
         failure.vanished = None;
         if !failure.is_logged
             && (failure.attempts >= max_attempts || self.failing.is_crowded())
@@ -174,7 +174,7 @@ impl ScanScheduler {
         match request {
             ScanRequest::Read { seen, .. } => Some(unread(seen.size)),
             // Existence is unknown, so repeat the older epoch's entry.
-            ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => match self.previous.get(key) {
+            ScanRequest::Find(_) | ScanRequest::CheckKey(_) | ScanRequest::Witness(_) => match self.previous.get(key) {
                 Some(known) => Some(CatalogEntry::Put(known.put(key.clone()))),
                 None => self.previous.is_unread(key).then(|| unread(0)),
             },

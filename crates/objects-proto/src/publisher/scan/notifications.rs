@@ -237,8 +237,8 @@ impl ScanScheduler {
         }
     }
 
-    /// A `Glance` has found an object absent. Returns whether to confirm that as a delete.
-    pub(super) fn on_glance_absent(&mut self, inventory: &Inventory, key: &ObjectKey) -> bool {
+    /// A `CheckKey` has found an object absent. Returns whether to confirm that as a delete.
+    pub(super) fn on_checked_key_absent(&mut self, inventory: &Inventory, key: &ObjectKey) -> bool {
         let is_published = inventory.holds(key) || self.previous.holds(key);
         if !is_published {
             // No subscriber has a copy that `Complete` would delete.
@@ -300,7 +300,7 @@ impl ScanScheduler {
             if let Some(notified) = self.notifications.keys.get_mut(&key) {
                 notified.retries = notified.retries.saturating_add(1);
             }
-            // A failed read gets the attributes itself, and a successful `Glance` would clear its reported error.
+            // A failed read gets the attributes itself, and a successful `CheckKey` would clear its reported error.
             if self.listed && self.failing.get(&key).is_some_and(|failure| failure.seen.is_some()) {
                 self.find(key);
             } else {

@@ -38,7 +38,7 @@ pub enum ScanRequest {
     Find(ObjectKey),
     /// Fetch the version and attributes after a hint or a notification. Absence does not prove a delete, as the whole
     /// bucket may be unavailable.
-    Glance(ObjectKey),
+    CheckKey(ObjectKey),
     /// Check a recently listed object, to prove that the bucket is available. If the HEAD fails, any listed object will
     /// do.
     Witness(ObjectKey),
@@ -49,7 +49,7 @@ impl ScanRequest {
     pub fn key(&self) -> &ObjectKey {
         match self {
             Self::Read { seen, .. } => &seen.key,
-            Self::Find(key) | Self::Glance(key) | Self::Witness(key) => key,
+            Self::Find(key) | Self::CheckKey(key) | Self::Witness(key) => key,
         }
     }
 }

@@ -82,9 +82,9 @@ impl ScanScheduler {
                 self.queue_delete(inventory, key);
             }
             ScanResult::Gone => match &request {
-                ScanRequest::Glance(_) if !self.on_glance_absent(inventory, &key) => {}
+                ScanRequest::CheckKey(_) if !self.on_checked_key_absent(inventory, &key) => {}
                 ScanRequest::Read { seen, .. } => self.on_vanished(inventory, &request, seen, now_ms),
-                ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => {
+                ScanRequest::Find(_) | ScanRequest::CheckKey(_) | ScanRequest::Witness(_) => {
                     if self.is_tracked(inventory, &key) && !self.missing.add(key.clone()) {
                         return self.mark_busy(key);
                     }

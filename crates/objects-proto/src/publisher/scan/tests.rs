@@ -433,7 +433,7 @@ fn attribute_change_is_logged_without_rehashing() {
     author.list(&objects, healthy(&objects));
     let red = Attributes::keep([("x-amz-tagging".to_owned(), "colour=red".to_owned())]);
     let tagged = |request: &ScanRequest| match request {
-        ScanRequest::Glance(key) => {
+        ScanRequest::CheckKey(key) => {
             let present = objects.iter().find(|seen| seen.key == *key).cloned().unwrap();
             ScanResult::Described(present, if key.as_str() == "a" { red.clone() } else { Attributes::default() })
         }
@@ -458,7 +458,7 @@ fn attribute_change_within_the_same_second_is_logged() {
     author.now = author.scheduler.next_due().unwrap();
     let red = Attributes::keep([("x-amz-meta-colour".to_owned(), "red".to_owned())]);
     let logged = author.work(|request| match request {
-        ScanRequest::Glance(key) if *key == present[0].key => ScanResult::Described(present[0].clone(), red.clone()),
+        ScanRequest::CheckKey(key) if *key == present[0].key => ScanResult::Described(present[0].clone(), red.clone()),
         request => panic!("{request:?}"),
     });
     assert_eq!(logged, [CatalogEntry::Put(Put { attributes: red.clone(), ..put(&present[0]) })]);
@@ -483,7 +483,7 @@ fn slow_read_started_in_the_write_second_is_rechecked() {
     );
     assert_eq!(author.work(healthy(&present)), [CatalogEntry::Put(put(&present[0]))]);
     author.now = author.scheduler.next_due().unwrap();
-    assert_eq!(author.scheduler.next(&author.inventory, author.now), Some(ScanRequest::Glance(key("a"))));
+    assert_eq!(author.scheduler.next(&author.inventory, author.now), Some(ScanRequest::CheckKey(key("a"))));
 }
 
 #[test]
@@ -498,13 +498,18 @@ fn hint_during_a_request_schedules_a_head() {
     assert_eq!(author.scheduler.next(&author.inventory, author.now), None, "the entry is not durable yet");
     let catalog = author.scheduler.take().unwrap();
     author.scheduler.on_committed(&mut author.inventory, catalog.entries());
-    assert_eq!(author.scheduler.next(&author.inventory, author.now), Some(ScanRequest::Glance(key("a"))));
+    assert_eq!(author.scheduler.next(&author.inventory, author.now), Some(ScanRequest::CheckKey(key("a"))));
     // A failed HEAD is retried.
     let failed = ScanResult::Failed("no answer".into());
-    author.scheduler.on_result(&mut author.inventory, ScanRequest::Glance(key("a")), failed, (author.now, author.now));
+    author.scheduler.on_result(
+        &mut author.inventory,
+        ScanRequest::CheckKey(key("a")),
+        failed,
+        (author.now, author.now),
+    );
     author.now += 10_000;
     author.scheduler.end_listing(&mut author.inventory, true, author.now);
-    assert_eq!(author.scheduler.next(&author.inventory, author.now), Some(ScanRequest::Glance(key("a"))));
+    assert_eq!(author.scheduler.next(&author.inventory, author.now), Some(ScanRequest::CheckKey(key("a"))));
 }
 
 #[test]

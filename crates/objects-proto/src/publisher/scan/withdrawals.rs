@@ -115,7 +115,7 @@ impl ScanScheduler {
     /// Whether a check has found the next version of a withdrawn marker while too many are held. Reading it would hold one
     /// more for each rewritten folder, so it is left to a listing, unless a round or a notification needs it.
     pub(super) fn is_left_to_listing(&self, request: &ScanRequest, result: &ScanResult) -> bool {
-        let ScanRequest::Glance(key) = request else { return false };
+        let ScanRequest::CheckKey(key) = request else { return false };
         matches!(result, ScanResult::There(_) | ScanResult::Described(..))
             && self.is_congested()
             && self.withdrawals.pending.contains(key)

@@ -440,7 +440,7 @@ impl TransferPlan {
                     Some(stored) if stored.hash() == known.hash() => PriorState::Content,
                     Some(_) => PriorState::Other,
                 };
-                (Task::Land { key, entry, put, before }, Some(known.clone()))
+                (Task::Store { key, entry, put, before }, Some(known.clone()))
             }
             ChangeKind::Delete => {
                 let hash = object.stored.as_ref()?.hash();

@@ -23,7 +23,7 @@ pub enum PriorState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
     /// Store an object.
-    Land {
+    Store {
         /// The object key.
         key: ObjectKey,
         /// The index of the catalog entry.
@@ -49,14 +49,14 @@ impl Task {
     /// The object key.
     pub fn key(&self) -> &ObjectKey {
         match self {
-            Self::Land { key, .. } | Self::Remove { key, .. } => key,
+            Self::Store { key, .. } | Self::Remove { key, .. } => key,
         }
     }
 
     /// The index of the catalog entry that caused the task.
     pub fn entry(&self) -> u64 {
         match self {
-            Self::Land { entry, .. } | Self::Remove { entry, .. } => *entry,
+            Self::Store { entry, .. } | Self::Remove { entry, .. } => *entry,
         }
     }
 }
@@ -66,7 +66,7 @@ impl Task {
 pub enum Outcome {
     /// The copy is durably stored or deleted.
     Done,
-    /// Another writer's object has the key and was left unchanged. A [`Task::Land`] stays a conflict and is retried
+    /// Another writer's object has the key and was left unchanged. A [`Task::Store`] stays a conflict and is retried
     /// with backoff; a [`Task::Remove`] is finished.
     Kept,
 }

@@ -46,7 +46,7 @@ fn receive(plan: &mut TransferPlan, entries: &[CatalogEntry]) {
 /// Issues the next task, which must be a put, and returns its key, entry and version.
 fn next_put(plan: &mut TransferPlan, now: u64) -> (String, u64, u8) {
     match plan.next(now) {
-        Some(Task::Land { key, entry, put, .. }) => (key.as_str().to_owned(), entry, put.hash.as_bytes()[0]),
+        Some(Task::Store { key, entry, put, .. }) => (key.as_str().to_owned(), entry, put.hash.as_bytes()[0]),
         other => panic!("{other:?}"),
     }
 }
@@ -125,20 +125,20 @@ fn identical_rewrite_rechecks_the_copy() {
     work(&mut plan, 0);
     receive(&mut plan, &[put_again("a", 1, 2)]);
     assert_eq!((plan.lag().objects, plan.progress().low()), (1, 1));
-    let Some(Task::Land { entry: 1, before: PriorState::Same, .. }) = plan.next(0) else {
+    let Some(Task::Store { entry: 1, before: PriorState::Same, .. }) = plan.next(0) else {
         panic!("expected a check of the existing copy")
     };
     // After another rewrite the task continues, and a second check follows.
     receive(&mut plan, &[put_again("a", 1, 3)]);
     assert!(plan.is_current(&key("a"), 1));
     done(&mut plan, "a", 1);
-    let Some(Task::Land { entry: 2, before: PriorState::Same, .. }) = plan.next(0) else {
+    let Some(Task::Store { entry: 2, before: PriorState::Same, .. }) = plan.next(0) else {
         panic!("expected a second check")
     };
     plan.fail(&key("a"), 2, 0);
     // The failure makes the copy's state uncertain.
     let next = plan.next(MIN_BACKOFF_MS);
-    assert!(matches!(next, Some(Task::Land { entry: 2, before: PriorState::Other, .. })), "{next:?}");
+    assert!(matches!(next, Some(Task::Store { entry: 2, before: PriorState::Other, .. })), "{next:?}");
     done(&mut plan, "a", 2);
     assert_eq!((plan.progress().low(), plan.lag()), (3, Lag::default()));
 }

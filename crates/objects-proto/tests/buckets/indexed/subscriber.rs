@@ -103,7 +103,7 @@ struct Site {
 impl Site {
     fn apply(&mut self, task: &Task) {
         match task {
-            Task::Land { key, put, .. } => self.bucket.insert(key.clone(), content(put)),
+            Task::Store { key, put, .. } => self.bucket.insert(key.clone(), content(put)),
             Task::Remove { key, .. } => self.bucket.remove(key),
         };
     }
@@ -172,7 +172,7 @@ impl<'a> Node<'a> {
     fn next_task(&mut self, trace: &mut Trace) -> Option<Task> {
         let task = self.replica.plan.next(self.site.now)?;
         trace.output(match &task {
-            Task::Land { entry, put, before, .. } => format!("start {entry}: put {}, {before:?}", describe_put(put)),
+            Task::Store { entry, put, before, .. } => format!("start {entry}: put {}, {before:?}", describe_put(put)),
             Task::Remove { key, entry, .. } => format!("start {entry}: delete {key}"),
         });
         Some(task)
@@ -186,7 +186,7 @@ impl<'a> Node<'a> {
     /// Applies a task. A marker must follow the earlier puts of its table, unless later entries have replaced those.
     fn apply(&mut self, task: &Task) {
         let plan = &self.replica.plan;
-        let is_marker = matches!(task, Task::Land { .. }) && plan.is_marker(task.key());
+        let is_marker = matches!(task, Task::Store { .. }) && plan.is_marker(task.key());
         // A task from an older epoch may continue, under its old number.
         let is_latest = plan.live_object(task.key()).is_some_and(|object| object.entry == Some(task.entry()));
         if is_marker && is_latest && plan.is_current(task.key(), task.entry()) && !self.site.has_lost {

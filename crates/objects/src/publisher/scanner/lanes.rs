@@ -42,7 +42,7 @@ impl Lane {
 
 #[derive(Debug)]
 pub(super) struct Lanes {
-    /// Requests that read no content. They check a key's existence (`Find`) or version (`Glance`), or that the bucket
+    /// Requests that read no content. They check a key's existence (`Find`) or version (`CheckKey`), or that the bucket
     /// is available (`Witness`).
     heads: Lane,
     small: Lane,
@@ -62,7 +62,7 @@ impl Lanes {
         let lane = match &request {
             ScanRequest::Read { seen, .. } if seen.size >= LARGE => &mut self.large,
             ScanRequest::Read { .. } => &mut self.small,
-            ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => &mut self.heads,
+            ScanRequest::Find(_) | ScanRequest::CheckKey(_) | ScanRequest::Witness(_) => &mut self.heads,
         };
         let queue = if is_urgent { &mut lane.urgent } else { &mut lane.waiting };
         queue.push_back(request);

@@ -1,6 +1,6 @@
 //! Runs one HEAD or GET of a published bucket's scan, and turns the response into a result for the scan's scheduler.
 //!
-//! `Read` hashes an object, `Find` confirms a delete, `Glance` fetches metadata after a notification, and `Witness`
+//! `Read` hashes an object, `Find` confirms a delete, `CheckKey` fetches metadata after a notification, and `Witness`
 //! checks a known object to prove that the bucket is available. A foreign object was replicated from another node, and
 //! is not published. Its metadata shows that, or a side file: a metadata object of the original rhio, this project's
 //! predecessor. A key is `Hidden`, and does not count as deleted, if a symbolic link or the like is in its way.
@@ -42,7 +42,7 @@ pub(super) async fn run(
 ) -> Result<ScanResult, HashError> {
     let bucket = &*publication.bucket;
     let key = request.key();
-    if let ScanRequest::Glance(_) = request {
+    if let ScanRequest::CheckKey(_) = request {
         return describe(cx, publication, key, tagged).await;
     }
     let read = matches!(request, ScanRequest::Read { .. });
@@ -70,7 +70,7 @@ pub(super) async fn run(
     // An `exact` read accepts only the version that was seen, because another one may still be changing.
     let (size, wanted) = match request {
         ScanRequest::Read { seen, exact } => (seen.size, exact.then_some(seen)),
-        ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => (0, None),
+        ScanRequest::Find(_) | ScanRequest::CheckKey(_) | ScanRequest::Witness(_) => (0, None),
     };
     // It is read first, so that a failure does not waste the hashing.
     let side_file = side_files.read(key).await?;

@@ -53,7 +53,7 @@ pub fn copies_route(cx: Arc<Context>) -> Route {
 }
 
 async fn serve_stamp(cx: Arc<Context>, peer: PublicKey, request: StampRequest) -> Option<StampResponse> {
-    let publication = cx.registry.publication(&request.bucket).filter(|found| found.readership.admits(&peer))?;
+    let publication = cx.registry.publication(&request.bucket).filter(|found| found.access_list.admits(&peer))?;
     let mut subscriptions = cx.registry.subscriptions().into_iter();
     let mirror =
         subscriptions.find(|it| it.author == peer && it.mirror.is_some() && it.bucket.name() == request.bucket);
@@ -116,7 +116,7 @@ fn subscriptions_to(cx: &Context, peer: PublicKey, buckets: &BucketPair) -> Vec<
 
 /// The subscription with `mirror` that copies the sender's bucket. The outer `None` is a refusal, or a node that starts.
 fn counterpart(cx: &Context, peer: PublicKey, buckets: &BucketPair) -> Option<Option<Arc<BucketSubscription>>> {
-    cx.registry.publication(&buckets.receiver_bucket).filter(|found| found.readership.admits(&peer))?;
+    cx.registry.publication(&buckets.receiver_bucket).filter(|found| found.access_list.admits(&peer))?;
     match subscriptions_to(cx, peer, buckets).into_iter().next() {
         None if cx.store.is_mirrored(&buckets.receiver_bucket) => None,
         found => Some(found.filter(|it| it.mirror.is_some())),
@@ -169,7 +169,7 @@ async fn serve_delete_status(
     request: DeleteStatusRequest,
 ) -> Option<DeleteStatusResponse> {
     let publication =
-        cx.registry.publication(&request.buckets.receiver_bucket).filter(|found| found.readership.admits(&peer))?;
+        cx.registry.publication(&request.buckets.receiver_bucket).filter(|found| found.access_list.admits(&peer))?;
     let subscriptions = subscriptions_to(&cx, peer, &request.buckets);
     let Some(cut) = request.cut.filter(|_| !subscriptions.is_empty()) else {
         return Some(DeleteStatusResponse { unapplied: has_no_copies(&publication).then(UnappliedDeletes::default) });

@@ -138,12 +138,12 @@ impl<'a> Repairs<'a> {
     }
 }
 
-/// The task that applies an entry again. `Land` writes an object, and `Other` assumes nothing about the existing one.
+/// The task that applies an entry again. `Store` writes an object, and `Other` assumes nothing about the existing one.
 fn task(expected: &ExpectedEntry) -> Task {
     let key = expected.key.clone();
     let entry = expected.entry;
     match expected.put.clone() {
-        Some(put) => Task::Land { key, entry, put, before: PriorState::Other },
+        Some(put) => Task::Store { key, entry, put, before: PriorState::Other },
         // A delete checks the object's author, not its hash.
         None => Task::Remove { key, entry, hash: BlobHash::from_bytes([0; 32]) },
     }

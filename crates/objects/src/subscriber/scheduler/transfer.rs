@@ -1,5 +1,5 @@
 //! The task that applies one entry of the author's catalog (the log of its bucket's changes) to the destination bucket.
-//! It stores an object (`Task::Land`) and announces it on NATS, or deletes one.
+//! It stores an object (`Task::Store`) and announces it on NATS, or deletes one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -113,7 +113,7 @@ impl Completed {
 
 async fn cover(destination: &Destination, task: &Task, changed: Instant) -> Result<(), TransferError> {
     let covered = stamping::cover(&destination.cx, destination.bucket().name(), changed).await;
-    let Task::Land { put, .. } = task else {
+    let Task::Store { put, .. } = task else {
         return covered.or_else(|error| if stamping::is_refusal(&error) { Ok(()) } else { Err(error) });
     };
     covered?;
@@ -180,7 +180,7 @@ impl Transfer {
             stop.run_until_cancelled(recording).await.ok_or(TransferError::Superseded)??;
         }
         let (put, before) = match &self.task {
-            Task::Land { put, before, .. } => (put, before),
+            Task::Store { put, before, .. } => (put, before),
             Task::Remove { key, hash, .. } => return Box::pin(self.remove(key, *hash)).await.map(|()| Outcome::Done),
         };
         let resume = destination.resume_states.begin(put, &destination.cx.store.partial_objects);

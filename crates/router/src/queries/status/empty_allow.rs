@@ -2,7 +2,7 @@
 
 use rhio_api::model::{Obstacle, Publication};
 use rhio_core::settings::router::{PeerRef, Publish};
-use rhio_replication::server::readership::Readership;
+use rhio_replication::server::access_list::AccessList;
 use rhio_replication::status::{Diagnostic, EntryStatus, ErrorCode, api};
 
 use crate::contexts::Contexts;
@@ -12,21 +12,21 @@ pub(super) fn add_notices(contexts: &Contexts, configured: &Publish, described: 
     for entry in configured.nats_subjects.iter().filter(|entry| is_empty(&entry.allow)) {
         let running = contexts.messages.registry.publications_of(&entry.stream);
         if let Some(found) = running.iter().find(|it| it.filter == entry.subject && !it.status.is_collection()) {
-            add_notice(&found.status, &found.readership, described);
+            add_notice(&found.status, &found.access_list, described);
         }
     }
     for entry in configured.s3_buckets.iter().filter(|entry| is_empty(&entry.allow)) {
         let running = contexts.objects.registry.publications();
         if let Some(found) = running.iter().find(|it| it.bucket.name() == entry.bucket) {
-            add_notice(&found.status, &found.readership, described);
+            add_notice(&found.status, &found.access_list, described);
         }
     }
 }
 
-fn add_notice(status: &EntryStatus, readership: &Readership, described: &mut [Publication]) {
+fn add_notice(status: &EntryStatus, access_list: &AccessList, described: &mut [Publication]) {
     if let Some(publication) = described.iter_mut().find(|it| it.id == status.id()) {
         let diagnostic = Diagnostic::new(ErrorCode::NotPublished, "no peer may read it, because its 'allow' is empty");
         let remedy = "to share it, add a peer's name to 'allow'".to_owned();
-        publication.notices.push(Obstacle { remedy, ..api::obstacle("allow", &diagnostic, readership.changed()) });
+        publication.notices.push(Obstacle { remedy, ..api::obstacle("allow", &diagnostic, access_list.changed()) });
     }
 }

@@ -13,7 +13,7 @@ pub(super) fn add_publication(builder: &mut Builder, publication: &Publication) 
         mirror: true,
         // Messages are signed as they are sent, so none waits for that.
         lag: Lag { messages: Some(0), objects: None, bytes: Some(0), seconds: Some(0.0) },
-        readers: builder.readers(&publication.readership),
+        readers: builder.readers(&publication.access_list),
         ..api::publication(&publication.status, Kind::Subject, Filter::all().to_string())
     };
     builder.status.publications.push(described);

@@ -16,7 +16,7 @@ use rhio_objects::failures::{ObjectFailure, ObjectFailures};
 use rhio_objects::store::transfers::{Direction, Transfer};
 use rhio_replication::duplicate_keys;
 use rhio_replication::runtime::clock::now_millis;
-use rhio_replication::server::readership::Readership;
+use rhio_replication::server::access_list::AccessList;
 use rhio_replication::status::{Diagnostic, EntryStatus, api, summarize};
 
 use crate::Router;
@@ -187,8 +187,8 @@ impl Builder<'_> {
         warnings.iter().map(|warning| api::obstacle("subscribe", &warning.diagnostic, warning.since)).collect()
     }
 
-    fn readers(&self, readership: &Readership) -> Vec<model::Reader> {
-        let readers = readership.list().into_iter().map(|reader| model::Reader {
+    fn readers(&self, access_list: &AccessList) -> Vec<model::Reader> {
+        let readers = access_list.list().into_iter().map(|reader| model::Reader {
             public_key: reader.peer.to_string(),
             name: self.contexts.replication.links.name(&reader.peer),
             since: rfc3339(reader.since),

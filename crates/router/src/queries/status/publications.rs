@@ -16,10 +16,10 @@ use rhio_replication::status::{Diagnostic, ErrorCode, LogEnd, api};
 use super::{BucketStats, Builder, add_failures, expiry, non_empty};
 
 pub(super) fn add_stream(builder: &mut Builder, publication: &Publication) {
-    let Publication { status, readership, .. } = publication;
+    let Publication { status, access_list, .. } = publication;
     builder.degrade(status, status.conditions());
     // Messages that were replicated from other nodes are not published again. Warns of subscribers that lack them.
-    let skipped = builder.notices.of_publication(status.id(), readership);
+    let skipped = builder.notices.of_publication(status.id(), access_list);
     let notices = builder.add_skip_warnings(status, &skipped);
     let live = publication.logs().borrow().live.clone();
     // The `consumers` setting (consumer failover) is an error on a work queue or a stream with interest retention.
@@ -37,7 +37,7 @@ pub(super) fn add_stream(builder: &mut Builder, publication: &Publication) {
         stream: Some(publication.stream.clone()),
         position: end.map(api::position),
         lag: Lag { messages: pending, ..size_and_age(pending) },
-        readers: builder.readers(readership),
+        readers: builder.readers(access_list),
         forwardable_until: publication.grant().and_then(|grant| expiry(grant.statement().until)),
         notices,
         ..api::publication(status, Kind::Subject, publication.filter.to_string())
@@ -46,13 +46,13 @@ pub(super) fn add_stream(builder: &mut Builder, publication: &Publication) {
 }
 
 pub(super) fn add_bucket(builder: &mut Builder, publication: &BucketPublication) {
-    let BucketPublication { status, readership, failures, filter, .. } = publication;
+    let BucketPublication { status, access_list, failures, filter, .. } = publication;
     let moves = publication.moves.report.lock().clone();
     let (problems, limits): (Vec<_>, Vec<_>) = moves.conditions.into_iter().partition(|(kind, _)| kind.is_problem());
     let blocks = moves.error.into_iter().chain(problems.into_iter().map(|(_, (diagnostic, _))| diagnostic)).collect();
     builder.degrade(status, [status.conditions(), failures.conditions(), blocks].concat());
     let snapshot = builder.contexts.objects.registry.counts.get(publication);
-    let skipped = builder.notices.of_publication(status.id(), readership);
+    let skipped = builder.notices.of_publication(status.id(), access_list);
     let mut notices = builder.add_skip_warnings(status, &skipped);
     notices.extend(unmatched_prefix(publication, &snapshot));
     notices.extend(api::index_notice(status));
@@ -84,7 +84,7 @@ pub(super) fn add_bucket(builder: &mut Builder, publication: &BucketPublication)
         }),
         position: end.map(api::position),
         lag: Lag { objects: unpublished, ..size_and_age(pending) },
-        readers: builder.readers(readership),
+        readers: builder.readers(access_list),
         forwardable_until: grant.and_then(|grant| expiry(grant.statement().until)),
         notices,
         ..api::publication(status, Kind::Bucket, bucket.to_owned())

@@ -47,7 +47,7 @@ pub(super) fn add_stream(builder: &mut Builder, subscription: &Subscription) {
         via_replica: subscription.replicas.reaches_author(),
         consumers: if builder.detail == Detail::Full { consumers.status(status.id()) } else { Vec::new() },
         standby_ready: consumers.is_ready(status.id()),
-        readers: builder.readers(&subscription.readership),
+        readers: builder.readers(&subscription.access_list),
         forwardable_until: grant_expiry(builder, subscription.author, &subscription.selection()),
         notices,
         ..api::subscription(status, &report, Kind::Subject, subscription.filter.to_string())
@@ -79,7 +79,7 @@ pub(super) fn add_bucket(builder: &mut Builder, subscription: &BucketSubscriptio
         fetch: Some(subscription.fetch.name().to_owned()),
         pins: subscription.pins.list().into_iter().collect(),
         via_replica: subscription.catalog_copies.reaches_author(),
-        readers: builder.readers(&subscription.readership),
+        readers: builder.readers(&subscription.access_list),
         forwardable_until: grant_expiry(builder, subscription.author, &Interest::Bucket(remote.clone()).into()),
         mirror: subscription.mirror.is_some(),
         held_deletes: subscription.holds_deletes(),

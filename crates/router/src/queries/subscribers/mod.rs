@@ -18,7 +18,7 @@ use rhio_messages::publication::Publication;
 use rhio_messages::publication::live_log::LiveLog;
 use rhio_objects::publication::BucketPublication;
 use rhio_replication::runtime::clock::now_millis;
-use rhio_replication::server::readership::{Reader, Readership};
+use rhio_replication::server::access_list::{AccessList, Reader};
 use rhio_replication::status::EntryStatus;
 
 use crate::Router;
@@ -59,12 +59,12 @@ struct Published {
 }
 
 impl Published {
-    fn new(status: &EntryStatus, name: &str, readership: &Readership) -> Self {
+    fn new(status: &EntryStatus, name: &str, access_list: &AccessList) -> Self {
         Self {
             id: status.id().to_owned(),
             name: status.label().unwrap_or_else(|| name.to_owned()),
-            allowed: readership.allowed(),
-            reading: readership.list().into_iter().map(|reader| (reader.peer, reader)).collect(),
+            allowed: access_list.allowed(),
+            reading: access_list.list().into_iter().map(|reader| (reader.peer, reader)).collect(),
             source: Source::default(),
             bucket: None,
             live: None,
@@ -72,7 +72,7 @@ impl Published {
     }
 
     fn stream(publication: &Publication) -> Self {
-        let inactive = Self::new(&publication.status, publication.filter.as_str(), &publication.readership);
+        let inactive = Self::new(&publication.status, publication.filter.as_str(), &publication.access_list);
         let logs = publication.logs().borrow().clone();
         let Some(live) = logs.live else { return inactive };
         let progress = *live.progress().borrow();
@@ -89,7 +89,7 @@ impl Published {
 
     fn bucket(cx: &Contexts, publication: &BucketPublication) -> Self {
         let bucket = publication.bucket.name();
-        let inactive = Self::new(&publication.status, bucket, &publication.readership);
+        let inactive = Self::new(&publication.status, bucket, &publication.access_list);
         let snapshot = cx.objects.registry.counts.get(publication);
         let Some((view, counts)) = snapshot.view.as_ref().zip(snapshot.counts) else { return inactive };
         let source = Source {
@@ -187,8 +187,8 @@ impl<'a> Snapshot<'a> {
     fn add_mirrored(&self, publication: &rhio_mirrors::Publication, nodes: &mut BTreeMap<PublicKey, Node>) -> Delivery {
         let name = publication.status.label().unwrap_or_else(|| publication.stream.clone());
         let backlogs = publication.backlogs();
-        let reading: BTreeSet<_> = publication.readership.list().iter().map(|reader| reader.peer).collect();
-        let peers = match publication.readership.allowed() {
+        let reading: BTreeSet<_> = publication.access_list.list().iter().map(|reader| reader.peer).collect();
+        let peers = match publication.access_list.allowed() {
             Readers::Listed(listed) => listed,
             Readers::Anyone => backlogs.keys().copied().collect(),
         };

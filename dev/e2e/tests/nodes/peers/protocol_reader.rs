@@ -161,7 +161,7 @@ async fn an_unknown_log_is_not_served() {
     let (mut writer, mut reader) = stream::open(&connection).await.expect("a stream");
     let filter = Filter::parse("s.>").expect("a filter");
     let log = LogId::from_bytes([3; 32]);
-    let want = Want::Messages { filter, floors: Vec::new() };
+    let want = Want::Messages { filter, watermarks: Vec::new() };
     let pull = Pull { log, next: OpSeq(0), held: None, want };
     writer.send(&Frame::Pull(pull)).await.expect("it is sent");
     let answer = reader.next().await;

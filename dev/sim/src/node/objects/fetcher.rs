@@ -69,7 +69,7 @@ impl Fetcher {
     /// Does a task. `here` is the key of another object of ours that has the same content.
     pub async fn work(&self, task: &Task, here: Option<ObjectKey>) -> Result<Outcome, Failed> {
         match task {
-            Task::Land { put, before, .. } => self.land(put, *before, here).await,
+            Task::Store { put, before, .. } => self.land(put, *before, here).await,
             Task::Remove { key, .. } => {
                 if let Some(object) = client::head(&self.cx, key).await?
                     && decide(&object, None, |evidence| self.existing(&object, None).on_delete(key, evidence))

@@ -379,7 +379,7 @@ impl FollowRun {
         while self.in_flight.len() < self.parallel {
             let Some(task) = self.held.plan.next(self.now_ms()) else { break };
             let here = match &task {
-                Task::Land { put, .. } => self.held.plan.find(&put.hash).cloned(),
+                Task::Store { put, .. } => self.held.plan.find(&put.hash).cloned(),
                 Task::Remove { .. } => None,
             };
             let is_omitted = self.held.plan.is_omitted(task.key());
@@ -391,7 +391,7 @@ impl FollowRun {
             if self.broken == Some(Broken::SettleEarly) {
                 self.held.settle(&task, Outcome::Done, self.now_ms());
             }
-            if self.broken == Some(Broken::SkipAgain) && matches!(task, Task::Land { before: PriorState::Same, .. }) {
+            if self.broken == Some(Broken::SkipAgain) && matches!(task, Task::Store { before: PriorState::Same, .. }) {
                 self.held.settle(&task, Outcome::Done, self.now_ms());
                 continue;
             }

@@ -77,7 +77,7 @@ async fn take(cx: &Cx, look: &ScanRequest, broken: Option<Broken>) -> ScanResult
     let seen = seen_of(key, &object);
     match look {
         _ if object.origin.is_some() && !echo => ScanResult::Foreign(seen.etag),
-        ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => ScanResult::There(seen),
+        ScanRequest::Find(_) | ScanRequest::CheckKey(_) | ScanRequest::Witness(_) => ScanResult::There(seen),
         ScanRequest::Read { seen: wanted, exact: true } if *wanted != seen => ScanResult::Changed(Some(seen)),
         ScanRequest::Read { .. } if object.frozen => ScanResult::Failed("frozen".to_owned()),
         ScanRequest::Read { .. } => ScanResult::Put(put_of(key, &object)),

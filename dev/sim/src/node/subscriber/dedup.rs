@@ -13,7 +13,7 @@ use rhio_core::settings::overlap::SubscriptionScope;
 use rhio_core::settings::start::Start;
 use rhio_core::subject::Filter;
 use rhio_core::subject::map::SubjectMap;
-use rhio_core::wire::{Floor, LogState, Pull, Want};
+use rhio_core::wire::{LogState, Pull, Want, Watermark};
 use rhio_messages_proto::subscriber::dedup;
 use rhio_messages_proto::subscriber::dedup::io::{
     Checkpoint, Checkpoints, Destination, Driver, OwnLog, Payloads, Provider, Rival, Skipped, State, StreamSettings,
@@ -63,7 +63,7 @@ pub async fn compare(
     let predecessors = other_logs::predecessors(&target).await?;
     let recheck = requested.map(|(_, recheck)| recheck).unwrap_or_default();
     let guard = dedup::compare(&target, &predecessors, point, recheck, recovery.lost_twins).await?;
-    Ok(guard.map(|guard| guard.with_watermarks(&point.floors)))
+    Ok(guard.map(|guard| guard.with_watermarks(&point.watermarks)))
 }
 
 /// Runs without a discontinuity make no requests for this, so that their seeds keep their runs.
@@ -288,14 +288,14 @@ impl Provider for DedupIo<'_> {
     fn read_log(&self, log: &LogDescriptor, after: Option<Head>, payloads: Payloads) -> Operations {
         let filter = self.session.filter.clone();
         let watermark = match payloads {
-            Payloads::None => Floor { filter: filter.clone(), through: END },
+            Payloads::None => Watermark { filter: filter.clone(), through: END },
             Payloads::Above(watermark) => watermark,
         };
         let pull = Pull {
             log: log.id(),
             next: after.map_or(OpSeq(0), |head| head.seq.next()),
             held: after.map(|head| head.hash),
-            want: Want::Messages { filter, floors: vec![watermark] },
+            want: Want::Messages { filter, watermarks: vec![watermark] },
         };
         Operations::new(self.session.cx, self.peer.conn, pull)
     }

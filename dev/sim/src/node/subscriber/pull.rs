@@ -11,7 +11,7 @@ use rhio_core::peers::grant::RetainedRange;
 use rhio_core::sources::loss_bounds::LossBounds;
 use rhio_core::sources::providers::Gap;
 use rhio_core::wire::violation::Violation;
-use rhio_core::wire::{Batch, Floor, Frame, LogState, Slot};
+use rhio_core::wire::{Batch, Frame, LogState, Slot, Watermark};
 use rhio_messages_proto::subscriber::acknowledged::Acknowledged;
 use rhio_messages_proto::subscriber::applier::{Applier, PartialOperations, Write};
 use rhio_messages_proto::subscriber::dedup::{DedupError, DedupGuard, GuardState};
@@ -91,19 +91,21 @@ async fn recover(recovery: &Recovery<'_>, peer: &Peer<'_>, end: LocalSeq) -> Res
     let Recovery { session, log, .. } = *recovery;
     let mut point = resume::load(recovery, &[], recovery, log, false).await?;
     if session.breaks(Broken::IgnoreFloors) {
-        point.floors.clear();
+        point.watermarks.clear();
     }
     let filter = &source(log).filter;
     session.forget_refuted_acks(log, end).await?;
     let acknowledged = session.acknowledged(log, end);
-    point.floors.extend(acknowledged.as_ref().map(|kept| Floor { filter: filter.clone(), through: kept.through }));
+    point
+        .watermarks
+        .extend(acknowledged.as_ref().map(|kept| Watermark { filter: filter.clone(), through: kept.through }));
     let mut guard = None;
     // Other runs make no requests for this, so that their seeds keep their runs.
     if session.cx.with(|w| w.config.discontinuity.is_some()) && !session.breaks(Broken::SkipComparison) {
-        point.floors.extend(peak_watermarks(recovery, &recovery.known().await?, log).await?);
+        point.watermarks.extend(peak_watermarks(recovery, &recovery.known().await?, log).await?);
         guard = dedup::compare(recovery, peer, &mut point).await?.filter(|_| !session.breaks(Broken::SkipGuard));
     }
-    let ResumePoint { mut cursor, state_seq, mut found, floors, bygone } = point;
+    let ResumePoint { mut cursor, state_seq, mut found, watermarks, bygone } = point;
     if found.presumed_start().is_some() {
         session.cx.with(|w| w.history.writes[session.cx.node].record(w.now, Incident::HistoryPresumed));
     }
@@ -118,9 +120,12 @@ async fn recover(recovery: &Recovery<'_>, peer: &Peer<'_>, end: LocalSeq) -> Res
     }
     // A conflict means that it is stored already.
     session.nats.put(&descriptor_subject(log.author, log.id()), log.encode(), Some(0)).await?;
-    session.cx.note(|| format!("pulls {:?} from {:?}, found {found:?}, floors {floors:?}", log.id(), cursor.next()));
+    session
+        .cx
+        .note(|| format!("pulls {:?} from {:?}, found {found:?}, floors {watermarks:?}", log.id(), cursor.next()));
     let losses = acknowledged.filter(|_| !session.breaks(Broken::DropPendingLosses)).map(|kept| kept.losses);
-    let applier = Applier::new((log.author, log.id(), filter.clone()), session.filter.clone(), floors, cursor, found);
+    let applier =
+        Applier::new((log.author, log.id(), filter.clone()), session.filter.clone(), watermarks, cursor, found);
     Ok(Recovered { applier: applier.with_pending_losses(losses.unwrap_or_default()), state_seq, guard })
 }
 

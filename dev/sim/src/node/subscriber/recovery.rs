@@ -4,7 +4,7 @@ use rhio_core::id::LocalSeq;
 use rhio_core::jetstream::capabilities::StreamCapabilities;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 use rhio_messages_proto::subscriber::applier::{EarlyRecords, FoundRecords};
 use rhio_messages_proto::subscriber::dedup::TwinsEnd;
 use rhio_messages_proto::subscriber::resume::{Committed, Copies, LocalStream};
@@ -113,9 +113,9 @@ impl LocalStream for Recovery<'_> {
         &self,
         log: &LogDescriptor,
         after: LocalSeq,
-        floors: &[Floor],
+        watermarks: &[Watermark],
     ) -> Result<(FoundRecords, Option<Position>), SessionError> {
-        Ok(self.session.scan(log, after, floors).await?)
+        Ok(self.session.scan(log, after, watermarks).await?)
     }
 
     async fn rest(&self) -> Result<(), SessionError> {

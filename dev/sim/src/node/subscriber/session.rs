@@ -6,7 +6,7 @@ use rhio_core::id::{LocalSeq, LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
 use rhio_core::subject::Filter;
-use rhio_core::wire::Floor;
+use rhio_core::wire::Watermark;
 use rhio_messages_proto::subscriber::acknowledged::Acknowledged;
 use rhio_messages_proto::subscriber::applier::FoundRecords;
 use rhio_messages_proto::subscriber::dedup::Recheck;
@@ -120,13 +120,13 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Scans the destination for a log's records after `after`, except those that `floors` cover. Also returns the first
+    /// Scans the destination for a log's records after `after`, except those that `watermarks` cover. Also returns the first
     /// record's source position.
     pub async fn scan(
         &self,
         log: &LogDescriptor,
         after: LocalSeq,
-        floors: &[Floor],
+        watermarks: &[Watermark],
     ) -> Result<(FoundRecords, Option<Position>), Lost> {
         let mut found = FoundRecords::default();
         let mut first = None;
@@ -138,7 +138,7 @@ impl Session<'_> {
             let subject = message.subject.as_bytes();
             let is_wanted = self.filter.matches(subject) && source(log).filter.matches(subject);
             let Some(position) = position_of(log, &message).filter(|_| is_wanted) else { continue };
-            if floors.iter().any(|floor| floor.holds(position, subject)) {
+            if watermarks.iter().any(|floor| floor.holds(position, subject)) {
                 continue;
             }
             first = first.or(Some(position));

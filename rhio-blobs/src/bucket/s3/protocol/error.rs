@@ -1,4 +1,4 @@
-//! Classifies S3 error responses: whether to retry, and which [`BucketError`] to report. `NotAtOnce` means that the
+//! Classifies S3 error responses: whether to retry, and which [`BucketError`] to report. `NeedsMultipart` means that the
 //! object needs a multipart upload, `NotKept` that the server lost data that it had acknowledged, and `Unsuitable` that
 //! it can never store the object.
 
@@ -109,7 +109,7 @@ impl ErrorResponse {
     pub(crate) fn into_missing_checksum_error(self, condition: &Condition) -> BucketError {
         let is_transient = self.is_transient();
         match self.into_write_error(condition) {
-            BucketError::Unavailable { reason, .. } if !is_transient => BucketError::NotAtOnce(reason),
+            BucketError::Unavailable { reason, .. } if !is_transient => BucketError::NeedsMultipart(reason),
             error => error,
         }
     }

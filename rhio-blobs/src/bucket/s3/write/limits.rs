@@ -1,5 +1,5 @@
 //! The size limits of S3 writes. They are lowered when the server rejects a request as too large.
-//! [`BucketError::NotAtOnce`] then tells the caller to retry with a multipart upload, or with smaller parts.
+//! [`BucketError::NeedsMultipart`] then tells the caller to retry with a multipart upload, or with smaller parts.
 
 use crate::bucket::s3::client::DetectedBehavior;
 use crate::bucket::s3::config::WriteOptions;
@@ -44,7 +44,7 @@ pub(super) fn body_too_large(detected: &DetectedBehavior, len: u64, rejection: &
     let mut behavior = detected.behavior();
     behavior.max_body = Some(behavior.max_body.map_or(limit, |known| known.min(limit)));
     if len > MIN_PART {
-        return BucketError::NotAtOnce(reason);
+        return BucketError::NeedsMultipart(reason);
     }
     BucketError::Unsuitable(format!(
         "{reason}; S3 parts cannot be smaller than 5 MiB, so raise the body size limit of the server or its proxy \

@@ -2,7 +2,7 @@
 //!
 //! A [`Negotiation`] repeats a rejected request without the optional headers that the server may not support. The
 //! caller restarts the upload after [`BucketError::NotKept`] (the server lost or rejects the stored parts), and with
-//! another part size after [`BucketError::NotAtOnce`]. A result is `checked` if the server has confirmed its checksum.
+//! another part size after [`BucketError::NeedsMultipart`]. A result is `checked` if the server has confirmed its checksum.
 //!
 //! [`PartCrcs`] tracks the uploads that were created with CRC-64/NVME checksums. AWS rejects a part's CRC unless
 //! CreateMultipartUpload declared the algorithm. Once it is declared, MinIO requires each part's CRC in
@@ -278,7 +278,10 @@ impl Uploader<'_> {
             && matches!(&*rejection.code, "InvalidArgument" | "InvalidPart" | "InvalidPartNumber")
         {
             self.client.detected.behavior().limits_part_count = true;
-            return BucketError::NotAtOnce(format!("the server rejected part number {number}: {}", rejection.reason()));
+            return BucketError::NeedsMultipart(format!(
+                "the server rejected part number {number}: {}",
+                rejection.reason()
+            ));
         }
         rejection.into_error()
     }

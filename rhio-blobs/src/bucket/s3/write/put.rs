@@ -3,7 +3,7 @@
 //! A [`Negotiation`] repeats a rejected request without the optional headers that the server may not support.
 //! `labels.name` is the ETag that the object is expected to get, and `labels.likely_name` a guess at it. `with_labels`
 //! records the given checksums in the object's metadata. A write is `checked` if the returned ETag or CRC matches the
-//! content. [`BucketError::NotAtOnce`] tells the caller to use a multipart upload instead.
+//! content. [`BucketError::NeedsMultipart`] tells the caller to use a multipart upload instead.
 
 use std::sync::atomic::Ordering;
 
@@ -52,7 +52,7 @@ impl Writer<'_> {
         // A stream cannot be retried. A server that rejects it early may close the connection before its error arrives.
         // CreateMultipartUpload has no content, so its error gets through.
         let response = self.client.send_streamed(request, content).await.map_err(|error| match error {
-            BucketError::Unavailable { reason, .. } => BucketError::NotAtOnce(reason),
+            BucketError::Unavailable { reason, .. } => BucketError::NeedsMultipart(reason),
             error => error,
         })?;
         let rejection = match self.put_outcome(response, len, &mut negotiation).await? {
@@ -158,10 +158,10 @@ impl Writer<'_> {
         };
         let error = match error {
             BucketError::Retained(_) => error,
-            _ if has_fallback => BucketError::NotAtOnce(reason),
+            _ if has_fallback => BucketError::NeedsMultipart(reason),
             _ => error,
         };
-        if matches!(error, BucketError::NotAtOnce(_)) && !is_transient {
+        if matches!(error, BucketError::NeedsMultipart(_)) && !is_transient {
             self.client.detected.behavior().requires_multipart = true;
         }
         error

@@ -158,29 +158,29 @@ fn without_deletes_missing_records_are_appended_once() {
 
 #[test]
 fn records_from_an_earlier_log_are_not_rewritten() {
-    let floors = vec![Floor { filter: filter("a.x"), through: at(2) }];
+    let watermarks = vec![Watermark { filter: filter("a.x"), through: at(2) }];
     let mut author = Author::new();
     let batch = author.batch_of(&[(at(1), record(1, "a.x")), (at(2), record(2, "a.y")), (at(3), record(3, "a.x"))]);
-    let mut applier = applier_of("a.>", floors.clone(), Cursor::default(), FoundRecords::default());
-    assert_eq!(applier.pull().want, Want::Messages { filter: filter("a.>"), floors: floors.clone() });
+    let mut applier = applier_of("a.>", watermarks.clone(), Cursor::default(), FoundRecords::default());
+    assert_eq!(applier.pull().want, Want::Messages { filter: filter("a.>"), watermarks: watermarks.clone() });
     let mut valid = batch.clone();
     valid.slots[0] = Slot::LeftOut;
     assert_eq!(sources(&applier.receive(valid).unwrap()), [2, 3]);
     // The record is skipped even if the provider sends it.
-    let mut applier = applier_of("a.>", floors.clone(), Cursor::default(), FoundRecords::default());
+    let mut applier = applier_of("a.>", watermarks.clone(), Cursor::default(), FoundRecords::default());
     assert_eq!(sources(&applier.receive(batch.clone()).unwrap()), [2, 3]);
     // Records above the watermarks must not be left out.
     let mut bad = batch.clone();
     bad.slots[2] = Slot::LeftOut;
-    let mut applier = applier_of("a.>", floors, Cursor::default(), FoundRecords::default());
+    let mut applier = applier_of("a.>", watermarks, Cursor::default(), FoundRecords::default());
     assert_eq!(refused(&mut applier, bad, batch), Violation::Withheld { seq: OpSeq(0), index: 2 });
 }
 
 #[test]
 fn watermark_does_not_hide_a_reused_sequence() {
-    let floors = vec![Floor { filter: filter("a.>"), through: at(2) }];
+    let watermarks = vec![Watermark { filter: filter("a.>"), through: at(2) }];
     let again = Position { seq: SourceSeq(2), time: 500 };
     let batch = Author::new().batch_of(&[(at(1), record(1, "a.x")), (again, record(2, "a.x"))]);
-    let mut applier = applier_of("a.>", floors, Cursor::default(), FoundRecords::default());
+    let mut applier = applier_of("a.>", watermarks, Cursor::default(), FoundRecords::default());
     assert_eq!(sources(&applier.receive(batch).unwrap()), [2]);
 }

@@ -85,7 +85,7 @@ fn replica_must_prove_its_omissions() {
     let mut via_replica = narrow().with_replica_provider(conceded(0, 0, 0));
     assert!(matches!(refused(&mut via_replica, left_out.clone(), proven), Violation::Withheld { index: 1, .. }));
     // Records below a watermark need no proof.
-    let watermark = Floor { filter: filter("a.>"), through: at(2) };
+    let watermark = Watermark { filter: filter("a.>"), through: at(2) };
     let mut known = applier_of("a.x", vec![watermark], Cursor::default(), FoundRecords::default());
     known = known.with_replica_provider(conceded(0, 0, 0));
     assert!(sources(&known.receive(left_out).unwrap()).is_empty());
@@ -179,8 +179,8 @@ fn dropped_record_is_a_possible_loss_from_any_provider() {
     let reported =
         selection.omission(&operation, &[Selected::Dropped, Selected::Outside, Selected::Record(0)]).unwrap();
     let omission = Some(SignedOmission::sign(&key(), reported).raw().clone());
-    let narrow = |floors: Vec<Floor>| applier_of("a.x", floors, Cursor::default(), FoundRecords::default());
-    let via_replica = |floors: Vec<Floor>| narrow(floors).with_replica_provider(conceded(0, 0, 0));
+    let narrow = |watermarks: Vec<Watermark>| applier_of("a.x", watermarks, Cursor::default(), FoundRecords::default());
+    let via_replica = |watermarks: Vec<Watermark>| narrow(watermarks).with_replica_provider(conceded(0, 0, 0));
     let possible_losses = |mut applier: Applier, first: Slot| {
         let slots = vec![first, Slot::LeftOut, batch.slots[2].clone()];
         applier.receive(Batch { slots, omission: omission.clone(), ..batch.clone() }).unwrap();
@@ -194,6 +194,6 @@ fn dropped_record_is_a_possible_loss_from_any_provider() {
     assert_eq!(possible_losses(via_replica(vec![]), Slot::LeftOut), 1);
     assert_eq!(possible_losses(via_replica(vec![]), Slot::Gone), 1);
     assert_eq!(possible_losses(via_replica(vec![]), batch.slots[0].clone()), 0, "the replica still has the record");
-    let watermark = Floor { filter: filter("a.>"), through: at(1) };
+    let watermark = Watermark { filter: filter("a.>"), through: at(1) };
     assert_eq!(possible_losses(via_replica(vec![watermark]), Slot::LeftOut), 0, "below the watermark");
 }

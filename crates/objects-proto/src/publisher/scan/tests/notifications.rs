@@ -28,7 +28,7 @@ impl Author {
             let kind = match request {
                 ScanRequest::Read { .. } => "read",
                 ScanRequest::Find(_) => "find",
-                ScanRequest::Glance(_) => "glance",
+                ScanRequest::CheckKey(_) => "glance",
                 ScanRequest::Witness(_) => "witness",
             };
             requests.borrow_mut().push(format!("{kind} {}", request.key()));

@@ -176,7 +176,7 @@ fn a_marker_that_returns_after_an_epoch_omitted_it_is_deleted_once_and_unconfirm
 
 fn apply(bucket: &mut Bucket, task: &Task) {
     match task {
-        Task::Land { key, put, .. } => bucket.insert(key.clone(), put.hash),
+        Task::Store { key, put, .. } => bucket.insert(key.clone(), put.hash),
         Task::Remove { key, .. } => bucket.remove(key),
     };
 }
@@ -187,7 +187,7 @@ fn drain(replica: &mut Replica, bucket: &mut Bucket, now: u64) -> BTreeSet<u64> 
     let mut stored = BTreeSet::new();
     while let Some(task) = replica.plan.next(now) {
         apply(bucket, &task);
-        stored.extend(matches!(task, Task::Land { .. }).then_some(task.entry()));
+        stored.extend(matches!(task, Task::Store { .. }).then_some(task.entry()));
         replica.settle(&task, Outcome::Done, now);
     }
     assert_eq!(replica.plan.lag(), Default::default());

@@ -66,7 +66,7 @@ fn work(node: &Node, replica: &mut CatalogReplica<u32>) -> String {
     let mut done = String::new();
     while let Some(task) = replica.plan.next(1_000_000) {
         let name = task.key().as_str();
-        done += &if matches!(task, Task::Land { .. }) { name.to_owned() } else { name.to_uppercase() };
+        done += &if matches!(task, Task::Store { .. }) { name.to_owned() } else { name.to_uppercase() };
         replica.settle(&task, Outcome::Done, 0);
     }
     replica.mark_dirty();

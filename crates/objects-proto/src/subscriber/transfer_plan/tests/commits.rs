@@ -124,7 +124,7 @@ fn in_random_schedules_a_file_is_deleted_only_after_a_newer_commit_is_stored() {
                         plan.fail(task.key(), task.entry(), now);
                         continue;
                     }
-                    if let Task::Land { key, put, .. } = &task
+                    if let Task::Store { key, put, .. } = &task
                         && plan.is_marker(key)
                     {
                         stored = stored.max(put.hash.as_bytes()[0]);

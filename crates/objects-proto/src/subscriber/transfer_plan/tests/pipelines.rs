@@ -163,7 +163,7 @@ fn a_replaced_folder_has_no_marker_meanwhile_also_across_restarts() {
                 plan = restart(&plan, ordered(), &log);
             }
             let task = plan.next(QUIET).unwrap();
-            assert_eq!((task.key().as_str(), matches!(task, Task::Land { .. })), (name, is_put));
+            assert_eq!((task.key().as_str(), matches!(task, Task::Store { .. })), (name, is_put));
             assert!(name == "t/new" || plan.next(QUIET).is_none());
             done(&mut plan, name, task.entry());
         }
@@ -258,7 +258,7 @@ fn run(steps: impl IntoIterator<Item = (u8, usize)>) -> bool {
                 } else if action == 10 || plan.is_released(task.key()) == Some(false) {
                     plan.fail(task.key(), task.entry(), now);
                 } else {
-                    if matches!(task, Task::Land { .. }) && markers::is_standard(task.key().as_str()) {
+                    if matches!(task, Task::Store { .. }) && markers::is_standard(task.key().as_str()) {
                         assert_complete(&log, &arrived, &task);
                     }
                     arrived.insert(task.key().clone(), task.entry());

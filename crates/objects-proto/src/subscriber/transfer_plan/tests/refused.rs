@@ -7,7 +7,7 @@ use super::*;
 /// Issues all due tasks, and returns each key with its prior state.
 fn take(plan: &mut TransferPlan, now: u64) -> Vec<(String, PriorState)> {
     let tasks = std::iter::from_fn(|| match plan.next(now)? {
-        Task::Land { key, before, .. } => Some((key.as_str().to_owned(), before)),
+        Task::Store { key, before, .. } => Some((key.as_str().to_owned(), before)),
         task => panic!("{task:?}"),
     });
     tasks.collect()

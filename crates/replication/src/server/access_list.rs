@@ -21,7 +21,7 @@ pub struct Reader {
 }
 
 #[derive(Debug)]
-pub struct Readership {
+pub struct AccessList {
     allowed: RwLock<Readers>,
     changed: Mutex<SystemTime>,
     sessions: Arc<Mutex<Sessions>>,
@@ -36,7 +36,7 @@ struct Sessions {
     open: BTreeMap<u64, Session>,
 }
 
-impl Readership {
+impl AccessList {
     pub fn new(readers: Readers) -> Self {
         Self { allowed: RwLock::new(readers), changed: Mutex::new(SystemTime::now()), sessions: Arc::default() }
     }
@@ -119,15 +119,15 @@ mod tests {
 
     #[test]
     fn a_reader_is_listed_once_while_it_reads() {
-        let readership = Readership::new(Readers::Anyone);
+        let access_list = AccessList::new(Readers::Anyone);
         let peer = p2panda_core::SigningKey::from_bytes(&[7; 32]).verifying_key().into();
-        let (first, second) = (readership.register(peer, None), readership.register(peer, None));
+        let (first, second) = (access_list.register(peer, None), access_list.register(peer, None));
         second.applied(OpSeq(4));
-        let [reader] = &readership.list()[..] else { panic!("one reader") };
+        let [reader] = &access_list.list()[..] else { panic!("one reader") };
         assert_eq!(reader.applied, Some(OpSeq(4)));
         drop(first);
-        assert_eq!(readership.list().len(), 1);
+        assert_eq!(access_list.list().len(), 1);
         drop(second);
-        assert!(readership.list().is_empty());
+        assert!(access_list.list().is_empty());
     }
 }

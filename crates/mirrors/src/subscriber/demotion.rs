@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::author::{Update, Updates};
-use super::succession::{Duty, duty};
+use super::succession::{NextAction, next_action};
 use super::{consumers, local, replace};
 use crate::context::Context;
 use crate::error::Error;
@@ -53,25 +53,25 @@ pub async fn run(
     let name = &mirror.stream;
     let own = cx.roles.role_for(local, &mirror.author).await?;
     let is_unknown = own == Role::Active && (mirror.has_copy() || cx.registry.publication(name).is_none());
-    Err(match duty(own, source.role) {
-        Duty::Unrelated => return Ok(()),
-        Duty::BothActive if is_unknown => return Ok(()),
-        Duty::Wait => idle(mirror, source, updates).await,
-        Duty::BothActive if source.role == Role::Provisional => Error::failed(
+    Err(match next_action(own, source.role) {
+        NextAction::Unrelated => return Ok(()),
+        NextAction::BothActive if is_unknown => return Ok(()),
+        NextAction::Wait => idle(mirror, source, updates).await,
+        NextAction::BothActive if source.role == Role::Provisional => Error::failed(
             ErrorCode::SitesBothActive,
             format!("the standby has promoted stream '{name}' beside this one; `rhio demote` there ends that"),
         ),
-        Duty::BothActive => {
+        NextAction::BothActive => {
             Error::failed(ErrorCode::SitesBothActive, format!("stream '{name}' is active at both sites"))
         }
-        Duty::NoSuccessor => Error::failed(
+        NextAction::NoSuccessor => Error::failed(
             ErrorCode::MoveUnfinished,
             format!(
                 "stream '{name}' is demoted, but the other site's was not promoted from it; run `rhio promote --force` at \
                  the site whose data should stay"
             ),
         ),
-        Duty::Follow => {
+        NextAction::Follow => {
             mirror.set_idle(false);
             let unfollowed = consumers::unfollowed(cx, mirror, &source.consumers).await?;
             Box::pin(replace::run(cx, mirror, &unfollowed)).await?;
