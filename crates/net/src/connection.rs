@@ -158,7 +158,7 @@ impl Connection {
     pub async fn negotiated(&self) -> Option<&Capabilities> {
         tokio::select! {
             biased;
-            capabilities = self.capabilities.wait() => Some(capabilities).filter(|_| !self.is_outdated()),
+            capabilities = self.capabilities.wait() => (!capabilities.is_outdated()).then_some(capabilities),
             _ = self.closed() => None,
             () = tokio::time::sleep_until(self.established + CAPABILITIES_TIMEOUT) => None,
         }

@@ -7,7 +7,7 @@ use rhio_core::text::visible_json;
 
 use super::console::{Console, Failure};
 use super::health::Health;
-use crate::collections::{Client, Error, MAX_LINE_LEN, Properties, Query};
+use crate::collections::{Client, MAX_LINE_LEN, Properties, Query};
 use crate::import::Progress;
 
 const HELP: &str = "\
