@@ -5,7 +5,6 @@
 //! protocol, and [`fetch`] the getter side, which verifies what it receives.
 
 #![forbid(unsafe_code)]
-#![warn(missing_docs)]
 
 pub mod blocks;
 pub mod bucket;

@@ -99,7 +99,7 @@ fn check_headers(block: &[u8]) {
     let (life, operation) = ("0123456789abcdef", OpHash::from_bytes([9; 32]));
     for lifetimes in [TtlPolicy::None, TtlPolicy::OfValues, TtlPolicy::OfAll] {
         let mut stored = Vec::new();
-        Stamp::new(author, life, operation).put(&mut stored, block, 1, Position::default(), lifetimes);
+        Stamp::new(author, life, operation).put(&mut stored, block, 1, Position::default(), lifetimes, None);
         let (restored, _) = restore(&stored).expect("what was written can be read");
         assert_eq!(restored, block, "the record at its source can't be got back");
         let steers: [&[u8]; 6] =

@@ -225,7 +225,7 @@ impl Stamp {
             return true;
         }
         let mut stored = Vec::with_capacity(MAX_HEADERS_LEN);
-        self.put(&mut stored, block, index, position, lifetimes);
+        self.put(&mut stored, block, index, position, lifetimes, None);
         stored.len() <= MAX_HEADERS_LEN
     }
 

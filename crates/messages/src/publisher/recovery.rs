@@ -12,7 +12,7 @@ use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::log::record::Position;
 use rhio_core::log::tail::Tail;
 use rhio_core::peers::grant::Offer;
-use rhio_core::wire::reclaim::{OwnLog, ReclaimOutcome};
+use rhio_core::wire::reclaim::{self, OwnLog, ReclaimOutcome};
 use rhio_messages_proto::publisher::ingest::recovery::RecoveryCause;
 use rhio_messages_proto::publisher::signer;
 pub use rhio_messages_proto::publisher::signer::Writable as Recovered;
@@ -218,7 +218,7 @@ pub(super) async fn reclaim(cx: &Context, publication: &Publication, log: &mut K
         }
         all_responded &= responded;
     }
-    Ok(all_responded && started.elapsed() < signer::MAX_RECLAIM_PAUSE)
+    Ok(all_responded && started.elapsed() < reclaim::MAX_RECLAIM_PAUSE)
 }
 
 /// Reclaims from one subscriber. Returns `false` if its response was incomplete, or conflicts with this node's log.
@@ -230,7 +230,7 @@ async fn reclaim_from(
 ) -> Result<bool, PublishError> {
     let subject = cx.state.own_subject(log.descriptor.id());
     let mut appender = LogAppender { cx, subject: &subject, last: &mut log.state_seq, appended: 0 };
-    let outcome = signer::take_back(&log.descriptor, &mut log.tail, reader, &mut appender).await?;
+    let outcome = reclaim::take_back(&log.descriptor, &mut log.tail, reader, &mut appender).await?;
     let appended = appender.appended;
     match outcome {
         ReclaimOutcome::Foreign => warn!(

@@ -4,7 +4,6 @@
 //! catalog removes those gaps. It does not help a subscriber that stores a scattered part of the bucket.
 
 use rhio_core::receipts::format::NumberSet;
-use rhio_core::receipts::limits::MAX_NUMBERS_LEN;
 
 use crate::publisher::inventory::Inventory;
 
@@ -50,6 +49,7 @@ mod tests {
     use rhio_core::log::total::Total;
     use rhio_core::log::writer::Writer;
     use rhio_core::receipts::format::{Receipt, ReceiptClaim, ReceiptScope};
+    use rhio_core::receipts::limits::MAX_NUMBERS_LEN;
 
     use super::*;
     use crate::fixtures::{author, put_entry, signer};

@@ -18,7 +18,6 @@ use rhio_core::log::commit::{Commit, pack};
 use rhio_core::log::descriptor::{Kind, LogDescriptor};
 use rhio_core::log::operation::{Head, Operation, OperationError};
 use rhio_core::log::total::Total;
-use rhio_core::object::deletes::Deletes;
 use rhio_core::wire::{LogState, Pull, Want};
 use unsettled::Unsettled;
 

@@ -1,4 +1,4 @@
-//! What an author does before it seals: [`rhio_messages_proto::publisher::signer::find_log`] decides, this looks and writes for it.
+//! What an author does before it signs: [`rhio_messages_proto::publisher::signer::find_log`] decides, this looks and writes for it.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,8 +9,7 @@ use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::log::record::Position;
 use rhio_core::log::tail::Tail;
 use rhio_core::subject::Filter;
-use rhio_core::wire::reclaim::OwnLog;
-use rhio_messages_proto::publisher::signer;
+use rhio_core::wire::reclaim::{self, OwnLog};
 use rhio_messages_proto::publisher::signer::{KnownLog, OwnLogs, SourceEnd, WantedLog, Writable, find_log};
 
 use super::identity;
@@ -142,7 +141,7 @@ impl Own<'_> {
         for reader in asked {
             self.nats.check()?;
             let mut appending = Appending { own: self, log: log.descriptor.id(), last: &mut log.state_seq };
-            let answer = signer::take_back(&log.descriptor, &mut log.tail, reader, &mut appending).await?;
+            let answer = reclaim::take_back(&log.descriptor, &mut log.tail, reader, &mut appending).await?;
             self.cx.note(|| format!("reader {} answers: {answer:?}", reader.reader));
             all &= answer.is_conclusive();
         }

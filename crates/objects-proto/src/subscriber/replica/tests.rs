@@ -8,6 +8,7 @@ use rhio_core::log::catalog::progress::Progress;
 use rhio_core::log::catalog::{Catalog, CatalogEntry};
 use rhio_core::log::record::Position;
 use rhio_core::log::writer::Writer;
+use rhio_core::object::deletes::Deletes;
 
 use super::*;
 use crate::fixtures::{author, put_entry, signer};

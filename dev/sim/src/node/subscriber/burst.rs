@@ -1,8 +1,7 @@
 //! Passes the replies to one burst to rhio-core's [`Tally`].
 
 use rhio_core::id::LocalSeq;
-use rhio_core::jetstream::tally::Tally;
-use rhio_messages_proto::subscriber::writer;
+use rhio_core::jetstream::tally::{self, Tally};
 
 use crate::model::publish::{Rejection, Reply, ReplyTo};
 
@@ -31,7 +30,7 @@ impl Burst {
             Reply::Stored { seq, is_duplicate } => self.tally.ack(index, LocalSeq(seq), is_duplicate),
             Reply::Rejected(rejection) => {
                 let reject = if matches!(reply_to, ReplyTo::Batch(_)) { Tally::fail_batch } else { Tally::reject };
-                let is_first = reject(&mut self.tally, index, writer::Rejection::Other);
+                let is_first = reject(&mut self.tally, index, tally::Rejection::Other);
                 self.is_overrun |= is_first && rejection == Rejection::Overrun;
             }
             Reply::Flow(count) => self.tally.ack_prefix(count),
