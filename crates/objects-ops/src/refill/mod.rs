@@ -39,6 +39,7 @@ use rhio_objects::subscription::BucketSubscription;
 use rhio_objects::subscription::mirror::{
     CopiesQuery, CopiesRequest, CopiesResponse, MAX_COPIES, StoredCopies, SupersededVersion,
 };
+use rhio_objects::transfer::error::TransferError;
 use rhio_objects::writer::inspect::has_content;
 use verdict::{Timeline, Verdict};
 
@@ -66,14 +67,14 @@ pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>) -> BoxedTask {
 }
 
 async fn repair(cx: &Context, publication: &BucketPublication) {
-    let report = |detail: String| {
+    let report = |detail: String, cause: Option<ErrorCode>| {
         let message = format!("the bucket has gone back in time, so its changes are held; {detail}");
-        let diagnostic = Diagnostic::new(ErrorCode::RolledBack, message);
+        let diagnostic = Diagnostic::new(ErrorCode::RolledBack, message).with_cause(cause);
         publication.stamp.state.lock().problem = Some(diagnostic.clone());
         publication.status.set_waiting(diagnostic);
     };
     let mut confirmed = std::pin::pin!(publication.stamp.confirmed.notified());
-    report("refilling it from the other site".to_owned());
+    report("refilling it from the other site".to_owned(), None);
     let objects = OwnObjects::new(cx, publication);
     let mut is_confirmed = false;
     let mut delays = BACKOFF.start();
@@ -98,11 +99,20 @@ async fn repair(cx: &Context, publication: &BucketPublication) {
         };
         let Err(error) = ended else { return };
         let bucket = shell::operand(publication.bucket.name());
-        report(format!(
-            "failed to refill it: {error}; retrying; to publish it as it is, run: rhio confirm-deletes {bucket}"
-        ));
+        let cause = cause(&error);
+        let way_out = match cause {
+            Some(_) => String::new(),
+            None => format!("; to publish it as it is, run: rhio confirm-deletes {bucket}"),
+        };
+        report(format!("failed to refill it: {error}; retrying{way_out}"), cause);
         delay = delays.next_delay();
     }
+}
+
+/// The code of a failure at this site, which waiting for the other site does not end.
+fn cause(error: &anyhow::Error) -> Option<ErrorCode> {
+    let of_bucket = error.downcast_ref::<BucketError>().map(ErrorCode::from);
+    of_bucket.or_else(|| error.downcast_ref::<TransferError>().map(ErrorCode::from))
 }
 
 fn mirrors(cx: &Context, publication: &BucketPublication) -> Vec<Arc<BucketSubscription>> {
@@ -197,7 +207,7 @@ impl Refill<'_> {
             let mut puts = page.stored.into_iter().map(|copy| copy.into_put()).collect::<Result<Vec<_>>>()?;
             puts.retain(|put| self.objects.is_published(&put.key));
             let checks = stream::iter(puts).map(|put| async move {
-                let differing = self.restore_if_absent(&put, peer).await.map_err(|error| named(&put.key, &error))?;
+                let differing = self.restore_if_absent(&put, peer).await.map_err(|error| named(&put.key, error))?;
                 anyhow::Ok(differing.map(|object| (put, object)))
             });
             // One object that fails does not keep the others back.
@@ -211,7 +221,7 @@ impl Refill<'_> {
             if after.is_none() || undecided.len() >= MAX_UNDECIDED {
                 let decisions = stream::iter(std::mem::take(&mut undecided)).map(|differing| async move {
                     let (put, object) = differing;
-                    self.decide(&put, &object, peer).await.map_err(|error| named(&put.key, &error))
+                    self.decide(&put, &object, peer).await.map_err(|error| named(&put.key, error))
                 });
                 let decided: Vec<_> = decisions.buffer_unordered(MAX_CONCURRENT).collect().await;
                 failure = failure.or(decided.into_iter().find_map(Result::err));
@@ -299,7 +309,7 @@ impl Refill<'_> {
         by_key.retain(|key, _| self.objects.is_published(key));
         let removals = stream::iter(by_key).map(|entry| async move {
             let (key, versions) = entry;
-            self.remove_if_superseded(&key, versions, peer).await.map_err(|error| named(&key, &error))
+            self.remove_if_superseded(&key, versions, peer).await.map_err(|error| named(&key, error))
         });
         removals.buffer_unordered(MAX_CONCURRENT).try_collect().await
     }
@@ -340,6 +350,8 @@ impl Refill<'_> {
     }
 
     async fn fetch(&self, put: &Put, peer: PublicKey, key: &ObjectKey, condition: &Condition) -> Result<()> {
+        // The write would fail for the same reason, but only after the download and without the error's type.
+        self.publication.bucket.check_condition(key, WriteKind::Put, condition).await?;
         self.objects.fetch(put, peer, key, condition).await?;
         self.fetched.fetch_add(1, Ordering::Relaxed);
         Ok(())
@@ -364,7 +376,7 @@ impl Refill<'_> {
                 let absent: Vec<_> =
                     batch.iter().filter(|key| absent.iter().any(|it| it == key.as_str())).cloned().collect();
                 let removals = stream::iter(absent)
-                    .map(|key| async move { self.remove_if_returned(&key).await.map_err(|error| named(&key, &error)) });
+                    .map(|key| async move { self.remove_if_returned(&key).await.map_err(|error| named(&key, error)) });
                 removals.buffer_unordered(MAX_CONCURRENT).try_collect::<()>().await?;
             }
             token = page.next;
@@ -427,7 +439,7 @@ impl Refill<'_> {
                     && self.check_delete(&copy.key, &object).await.is_ok()
                     && subscription.queries.settled_copy(copy.key.clone()).await.flatten().as_ref() == Some(&copy)
                 {
-                    self.set_aside(&copy.key, &object).await.map_err(|error| named(&copy.key, &error))?;
+                    self.set_aside(&copy.key, &object).await.map_err(|error| named(&copy.key, error))?;
                 }
                 ensure!(subscription.queries.evicted(copy.key, hash).await, "the author's catalog is not loaded");
                 anyhow::Ok(())
@@ -439,6 +451,7 @@ impl Refill<'_> {
     }
 }
 
-fn named(key: &ObjectKey, error: &anyhow::Error) -> anyhow::Error {
-    anyhow!("'{key}': {error}")
+fn named(key: &ObjectKey, error: anyhow::Error) -> anyhow::Error {
+    let message = format!("'{key}': {error}");
+    error.context(message)
 }

@@ -26,11 +26,13 @@ pub struct Diagnostic {
     message: String,
     /// Whether it is about the replication of a collection, a document store whose streams rhio manages itself.
     is_of_collection: bool,
+    /// The error that keeps this one from ending. Its remedy applies instead.
+    cause: Option<ErrorCode>,
 }
 
 impl Diagnostic {
     pub fn new(error_code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { error_code, message: message.into(), is_of_collection: false }
+        Self { error_code, message: message.into(), is_of_collection: false, cause: None }
     }
 
     pub fn error_code(&self) -> ErrorCode {
@@ -43,7 +45,14 @@ impl Diagnostic {
     }
 
     pub fn remedy(&self) -> &'static str {
-        if self.is_of_collection { self.error_code.collection_remedy() } else { self.error_code.remedy() }
+        let code = self.cause.unwrap_or(self.error_code);
+        if self.is_of_collection { code.collection_remedy() } else { code.remedy() }
+    }
+
+    /// Keeps the code, and takes the remedy of the error that prolongs this one.
+    #[must_use]
+    pub fn with_cause(self, cause: Option<ErrorCode>) -> Self {
+        Self { cause, ..self }
     }
 
     /// Marks it as belonging to a collection's publication or subscription, which have other remedies.

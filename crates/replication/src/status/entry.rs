@@ -79,8 +79,6 @@ struct Inner {
     lease: Lease,
     /// An outage of a dependency that the worker itself has not run into.
     outage: Option<Diagnostic>,
-    /// When the lag was last known to be zero.
-    caught_up_at: Option<SystemTime>,
     /// When the author announced the oldest missing item, if that is known.
     missing_since: Option<SystemTime>,
     /// The source timestamp of the last applied record.
@@ -125,7 +123,7 @@ impl Inner {
 
     fn report(&self) -> Report {
         let age = || {
-            let since = self.missing_since.or(self.caught_up_at.max(self.newest))?;
+            let since = self.missing_since.or(self.report.caught_up_at.max(self.newest))?;
             Some(SystemTime::now().duration_since(since).unwrap_or_default())
         };
         let lag_age = match self.report.lag.messages {
@@ -213,7 +211,6 @@ impl EntryStatus {
             is_paused: false,
             lease: Lease::default(),
             outage: None,
-            caught_up_at: None,
             missing_since: None,
             newest: None,
             logged_at: None,
@@ -626,7 +623,7 @@ impl EntryStatus {
         let mut inner = self.inner.lock();
         inner.report.lag = lag;
         if lag.messages == Some(0) {
-            inner.caught_up_at = Some(SystemTime::now());
+            inner.report.caught_up_at = Some(SystemTime::now());
         }
     }
 

@@ -128,6 +128,8 @@ pub struct Report {
     pub lag: Lag,
     /// An upper bound of the age of the oldest missing item; zero without lag, `None` while unknown.
     pub lag_age: Option<Duration>,
+    /// When the lag was last known to be zero.
+    pub caught_up_at: Option<SystemTime>,
     /// How far the newest log of a subscription is applied.
     pub end: Option<LogEnd>,
     /// When a record was last signed or applied.

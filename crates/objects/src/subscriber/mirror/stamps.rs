@@ -7,6 +7,7 @@ use rhio_core::sources::balancer::WantedContent;
 use rhio_nats::state::subject::StateSubject;
 use rhio_net::connection::Connection;
 use rhio_replication::services::{CallError, PeerRequestError, Service};
+use rhio_replication::status::Lag;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -26,6 +27,7 @@ pub async fn await_intact(destination: &Destination, connection: &Connection) {
     let started = Instant::now();
     while subscription.mirror.is_some() && connection.close_reason().is_none() {
         let Err(error) = exchange(destination, connection).await else { return };
+        subscription.status.set_lag(Lag::default());
         if started.elapsed() >= NOTICE_DELAY {
             let message = format!("not following the author's bucket: {error}; see 'rhio status' there");
             subscription.status.set_waiting(Diagnostic::new(ErrorCode::PeerUnavailable, message));

@@ -321,10 +321,10 @@ pub fn selects(name: &str, kind: &JobKind, report: &Report) -> bool {
 fn bucket_risk(target: &Target) -> Option<String> {
     let Target::Bucket(entry) = target else { return None };
     let report = entry.status.report();
-    let risk = match (report.lag.messages, report.last_progress) {
+    let risk = match (report.lag.messages, report.last_progress.min(report.caught_up_at)) {
         (Some(changes), _) => format!("lacks {} that the source has announced", counted(changes, "change")),
         (None, Some(at)) => format!("may lack the source's changes since {}", rfc3339(at)),
-        (None, None) => "may lack changes of the source; it has got none since rhio started".to_owned(),
+        (None, None) => "may lack changes of the source; since when is unknown".to_owned(),
     };
     entry.has_bucket().then(|| format!("bucket '{}' {risk}", entry.destination()))
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rhio_api::model::{self, Obstacle, OpenInvite, Totals};
 use rhio_api::times::rfc3339;
@@ -72,6 +72,8 @@ pub struct BucketStats {
     pub writes: u64,
     /// Its failed attempts to fetch and write an object.
     pub failed_writes: u64,
+    /// When it was last known to have every change of the author's.
+    pub caught_up_at: Option<SystemTime>,
 }
 
 /// How much a [`Status`] contains.
@@ -145,7 +147,8 @@ fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status
     status.conditions.extend(blobs.map(|condition| ("blobs referenced by messages".to_owned(), condition)));
     status.conditions.extend(duplicate_keys::conditions(replication));
     if detail == Detail::Full {
-        status.site = site::describe(&contexts.mirrors, reconciled, &status.subscriptions);
+        let caught_up_at = |id: &str| status.buckets.get(id)?.caught_up_at;
+        status.site = site::describe(&contexts.mirrors, reconciled, &status.subscriptions, &caught_up_at);
         status.conditions.extend(site::reopened(&contexts.mirrors, &reconciled.expansion));
         status.conditions.extend(contexts.mirrors.origin.open_ports.conditions());
         status.conditions.extend(peers::conditions(replication, &status.peers));

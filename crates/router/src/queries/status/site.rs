@@ -1,10 +1,11 @@
 //! Derives the role of a site of mirrors, and the readiness of a standby. No IO.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rhio_api::model::{EntryState, Kind, Site, SiteRole, Subscription};
 use rhio_core::patterns::{Expansion, Purpose, Report};
+use rhio_core::settings::router::Fetch;
 use rhio_mirrors::roles::{Phase, Record};
 use rhio_mirrors::{Context, Mirror, moves};
 use rhio_replication::runtime::clock::now_nanos;
@@ -16,8 +17,13 @@ use crate::reconcile::Reconciled;
 const LISTING_DELAY: Duration = Duration::from_secs(5);
 const NO_MIRROR: &str = "it has no mirror";
 
-/// `None` without an entry that has `mirror`.
-pub(super) fn describe(cx: &Context, reconciled: &Reconciled, subscriptions: &[Subscription]) -> Option<Site> {
+/// `None` without an entry that has `mirror`. `caught_up_at` takes the id of a bucket's subscription.
+pub(super) fn describe(
+    cx: &Context,
+    reconciled: &Reconciled,
+    subscriptions: &[Subscription],
+    caught_up_at: &dyn Fn(&str) -> Option<SystemTime>,
+) -> Option<Site> {
     let expansion = &reconciled.expansion;
     if !expansion.reports.iter().any(|report| report.is_mirror) {
         return describe_buckets(reconciled, subscriptions);
@@ -49,11 +55,14 @@ pub(super) fn describe(cx: &Context, reconciled: &Reconciled, subscriptions: &[S
         }
     }
     let unfinished = is_unfinished.then(|| "a promotion is unfinished".to_owned());
-    let reason = unfinished.or_else(|| unready(cx, reconciled, &feeding, subscriptions));
-    let risks: Option<Vec<_>> = feeding.iter().map(|mirror| mirror.at_risk()).collect();
-    let of_streams = risks.and_then(|all| all.into_iter().max()).map(|risk| risk.as_secs_f64());
-    let buckets = subscriptions.iter().filter(|it| is_mirrored_bucket(it));
-    let seconds_at_risk = of_streams.map(|risk| buckets.filter_map(|it| it.lag.seconds).fold(risk, f64::max));
+    let authors: Vec<String> = feeding.iter().map(|mirror| mirror.author.to_string()).collect();
+    let buckets = moving_buckets(subscriptions, &authors);
+    let reason = unfinished.or_else(|| unready(cx, reconciled, &feeding, &authors, subscriptions));
+    let reason = reason.or_else(|| unknown_lag(&buckets));
+    let of_streams = feeding.iter().map(|mirror| Some(mirror.at_risk()?.as_secs_f64()));
+    let since_complete = |id: &str| Some(caught_up_at(id)?.elapsed().unwrap_or_default().as_secs_f64());
+    let of_buckets = buckets.iter().map(|it| it.lag.seconds.or_else(|| since_complete(&it.id)));
+    let seconds_at_risk = if feeding.is_empty() { None } else { longest(of_streams.chain(of_buckets)) };
     Some(Site { role: SiteRole::Standby, ready: Some(reason.is_none()), seconds_at_risk, reason })
 }
 
@@ -61,19 +70,33 @@ pub(super) fn describe(cx: &Context, reconciled: &Reconciled, subscriptions: &[S
 fn describe_buckets(reconciled: &Reconciled, subscriptions: &[Subscription]) -> Option<Site> {
     let subscribe = &reconciled.expansion.entries.subscribe;
     subscribe.s3_buckets.iter().chain(&subscribe.bucket_patterns).find(|entry| entry.mirror)?;
-    let buckets: Vec<_> = subscriptions.iter().filter(|it| is_mirrored_bucket(it)).collect();
-    let authors: Vec<String> = buckets.iter().map(|it| it.author.clone()).collect();
-    let unknown = buckets.iter().find(|it| it.lag.seconds.is_none());
+    let mirrored = subscriptions.iter().filter(|it| it.kind == Kind::Bucket && it.mirror);
+    let authors: Vec<String> = mirrored.map(|it| it.author.clone()).collect();
+    let buckets = moving_buckets(subscriptions, &authors);
     let reason = pattern_gap(reconciled, &authors)
-        .or_else(|| failing_companion(subscriptions, &authors).or(unknown.copied()).map(not_ready))
+        .or_else(|| failing_companion(subscriptions, &authors).map(not_ready))
+        .or_else(|| unknown_lag(&buckets))
         .or_else(|| buckets.is_empty().then(|| NO_MIRROR.to_owned()));
-    let lags: Option<Vec<f64>> = buckets.iter().map(|it| it.lag.seconds).collect();
-    let seconds_at_risk = lags.and_then(|lags| lags.into_iter().reduce(f64::max));
+    // No stream shows when the source was last heard, and a session outlasts a lost source until its timeout.
+    let seconds_at_risk = longest(buckets.iter().map(|it| it.lag.seconds));
     Some(Site { role: SiteRole::Active, ready: Some(reason.is_none()), seconds_at_risk, reason })
 }
 
-fn is_mirrored_bucket(subscription: &Subscription) -> bool {
-    subscription.kind == Kind::Bucket && subscription.mirror
+/// The buckets with `mirror`, and the others of `authors` that store every object.
+fn moving_buckets<'a>(all: &'a [Subscription], authors: &[String]) -> Vec<&'a Subscription> {
+    let is_whole_copy =
+        |it: &Subscription| authors.contains(&it.author) && it.fetch.as_deref() == Some(Fetch::All.name());
+    all.iter().filter(|it| it.kind == Kind::Bucket && (it.mirror || is_whole_copy(it))).collect()
+}
+
+fn unknown_lag(buckets: &[&Subscription]) -> Option<String> {
+    let unknown = buckets.iter().find(|it| it.lag.seconds.is_none())?;
+    Some(format!("{}: its lag is unknown", not_ready(unknown)))
+}
+
+/// Unknown if one of them is.
+fn longest(seconds: impl Iterator<Item = Option<f64>>) -> Option<f64> {
+    seconds.collect::<Option<Vec<_>>>()?.into_iter().reduce(f64::max)
 }
 
 /// The demoted streams whose fence an application has lifted. Their consumers are still paused.
@@ -107,14 +130,19 @@ fn is_failing(subscription: &Subscription) -> bool {
 }
 
 /// The first thing that a planned move would refuse, among those that the status knows.
-fn unready(cx: &Context, reconciled: &Reconciled, mirrors: &[&Arc<Mirror>], all: &[Subscription]) -> Option<String> {
-    let authors: Vec<String> = mirrors.iter().map(|mirror| mirror.author.to_string()).collect();
+fn unready(
+    cx: &Context,
+    reconciled: &Reconciled,
+    mirrors: &[&Arc<Mirror>],
+    authors: &[String],
+    all: &[Subscription],
+) -> Option<String> {
     let of_mirror = |mirror: &&Arc<Mirror>| {
         Some(format!("stream '{}': {}", mirror.stream, moves::unready(mirror, cx.client.inbox_prefix())?))
     };
-    pattern_gap(reconciled, &authors)
+    pattern_gap(reconciled, authors)
         .or_else(|| mirrors.iter().find_map(of_mirror))
-        .or_else(|| failing_companion(all, &authors).map(not_ready))
+        .or_else(|| failing_companion(all, authors).map(not_ready))
         .or_else(|| mirrors.is_empty().then(|| NO_MIRROR.to_owned()))
 }
 

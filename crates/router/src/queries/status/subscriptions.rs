@@ -91,8 +91,8 @@ pub(super) fn add_bucket(builder: &mut Builder, subscription: &BucketSubscriptio
     };
     set_peers(builder, &mut described, subscription.author, subscription.provider());
     add_failures(&mut described.errors, failures);
-    let Report { announced, writes, failed_writes, .. } = report;
-    let stats = BucketStats { objects: subscription.stored(), announced, writes, failed_writes };
+    let Report { announced, writes, failed_writes, caught_up_at, .. } = report;
+    let stats = BucketStats { objects: subscription.stored(), announced, writes, failed_writes, caught_up_at };
     builder.status.buckets.insert(described.id.clone(), stats);
     builder.status.subscriptions.push(described);
 }
@@ -142,6 +142,7 @@ fn grant_expiry(builder: &Builder, author: PublicKey, selection: &Selection) -> 
 fn clear_lag(report: &mut Report) {
     report.lag = Lag::default();
     report.lag_age = None;
+    report.caught_up_at = None;
 }
 
 fn stream_notices(subscription: &Subscription, consumers: &ConsumerState) -> Vec<Obstacle> {

@@ -2,16 +2,17 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use common::buckets::{self, Kind, copy_files, delete, get, keys, put, wait_for_object};
 use common::s3_proxy::{Asked, Fate, S3Proxy};
-use common::{SOON, finish, start};
+use common::{SOON, counted, entries, finish, start};
+use serde_json::json;
 use tempfile::TempDir;
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, NatsOptions, ObjectServer, eventually};
 
-use super::super::sites::{has_problem, health_is};
-use super::{FILES, KEPT, Model, configure, equals, is_ready, move_site, running};
+use super::super::sites::{has_problem, health_is, identical, leaf_site, send};
+use super::{FILES, KEPT, Model, configure, equals, has_bucket, is_ready, move_site, running, sections};
 
 const ROLLED_BACK: &str = "bucket-rolled-back";
 
@@ -233,6 +234,66 @@ async fn the_active_sites_s3_server_is_restored_while_rhio_runs() {
     model.reaches(&a).await;
     model.delete(&a, "b1").await;
     model.put(&a, "a1", "after the refill").await;
+    is_ready(&b, &a, &model).await;
+    finish(a, b).await;
+}
+
+async fn minio_site(name: &str) -> Cluster {
+    let (mut site, server) = tokio::join!(leaf_site(name, NatsOptions::new()), ObjectServer::minio());
+    site.keep_in(server);
+    site
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO: make test-all"]
+async fn writes_are_at_risk_while_a_refill_waits_for_exclusive_on_minio() {
+    let (mut a, mut b) = tokio::join!(minio_site("a"), minio_site("b"));
+    configure(&mut a, &b, true);
+    configure(&mut b, &a, true);
+    a.rhio.allow_event(ROLLED_BACK);
+    a.create_stream("S", &["s"]).await;
+    a.create_bucket(FILES).await;
+    let mut model = Model::default();
+    model.put(&a, "a0", "deleted after the backup").await;
+    start(&mut a, &mut b).await;
+    has_bucket(&b).await;
+    is_ready(&b, &a, &model).await;
+    let stamp = keys(&a, FILES).await.into_iter().find(|key| key.contains("-stamp-")).unwrap();
+    let old_stamp = get(&a, FILES, &stamp).await.unwrap();
+    model.put(&a, "a1", "written after the backup").await;
+    model.delete(&a, "a0").await;
+    is_ready(&b, &a, &model).await;
+
+    a.rhio.terminate().await;
+    let stopped = Instant::now();
+    put(&a, FILES, &stamp, old_stamp).await;
+    put(&a, FILES, "a0", "deleted after the backup").await;
+    delete(&a, FILES, "a1").await;
+    a.start().await;
+    eventually!(SOON, "the remedy of the refill's cause", {
+        let problems = a.rhio.get("/health").await.json()["problems"].take();
+        let refill = problems.as_array().into_iter().flatten().find(|it| it["code"] == ROLLED_BACK);
+        let remedy = refill.and_then(|it| it["remedy"].as_str()).unwrap_or_default();
+        if remedy.contains("'exclusive: true'") { Ok(()) } else { Err(problems.to_string()) }
+    });
+    model.put(&a, "meanwhile", "only at the primary").await;
+    // The stream is complete again, so only the bucket puts writes at risk.
+    send(&a.client().await, "s", 0..1).await;
+    identical(&a, &b, "S").await;
+    // The standby may have noticed the stop a moment after it.
+    let at_least = stopped.elapsed().as_secs_f64() / 2.0;
+    let site = eventually!(SOON, "a standby that names the bucket", {
+        let site = b.rhio.get("/api/v1/status").await.json()["site"].take();
+        if site["reason"].as_str().is_some_and(|it| it.contains(FILES)) { Ok(site) } else { Err(site) }
+    });
+    assert!(site["ready"] == false && site["seconds_at_risk"].as_f64() > Some(at_least), "{site}");
+    assert!(counted(&b, "rhio_site_at_risk_seconds").await > at_least);
+    assert_eq!(counted(&b, "rhio_site_ready").await, 0.0);
+
+    let mut exclusive = sections(&b, true);
+    exclusive["subscribe"]["s3_buckets"][0]["exclusive"] = json!(true);
+    entries::configure(&mut a, &[&b], &exclusive);
+    a.rhio.reload();
     is_ready(&b, &a, &model).await;
     finish(a, b).await;
 }
