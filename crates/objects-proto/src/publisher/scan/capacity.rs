@@ -1,63 +1,79 @@
 //! Bounds the keys that the scheduler keeps in memory, by backpressure on listings, cursors and hints.
 
-use super::{MIN_BACKOFF_MS, ScanScheduler};
-use crate::publisher::inventory::Inventory;
-
 /// Entries that wait to be signed. A new epoch queues unchanged objects without a request, faster than they are signed.
-const MAX_WAITING: usize = 10_000;
+const MAX_READY: usize = 10_000;
 /// Objects in their quiet period.
 const MAX_DEBOUNCED: usize = 20_000;
-/// Busy keys other than held markers, such as deletes that wait for their table's listing. Listings stop at twice as many.
-pub(super) const MAX_BUSY: usize = 50_000;
-/// Held markers at which the bucket's listing is suspended, so that their tables' listings can release them.
+/// Busy keys other than buffered markers, such as deletes that wait for their table's listing. Listings stop at twice as many.
+const MAX_BUSY: usize = 50_000;
+/// Buffered markers at which the bucket's listing is suspended, so that their tables' listings can release them.
 pub(super) const MANY_MARKERS: usize = 20_000;
+/// The most keys that a cursor examines in one step.
+pub(super) const SWEEP_STEP: usize = 1_024;
+/// The bucket's cursors pause while this many keys are being checked, and those of tables at twice as many.
+const MAX_CHECKS: usize = 2 * SWEEP_STEP;
 
-impl ScanScheduler {
-    fn working(&self) -> usize {
-        self.busy.len().saturating_sub(self.barriers.held())
-    }
+/// What the scheduler has in memory at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Load {
+    /// Entries that wait to be signed.
+    pub ready: usize,
+    /// Objects in their quiet period.
+    pub debounced: usize,
+    pub busy: usize,
+    /// Buffered commit markers, which are among the busy keys.
+    pub markers: usize,
+    /// Keys whose existence is being checked.
+    pub checks: usize,
+}
 
-    pub(super) fn accepts_deletes(&self) -> bool {
-        self.working() < MAX_BUSY && self.waiting.len() < MAX_WAITING
+impl Load {
+    fn working(self) -> usize {
+        self.busy.saturating_sub(self.markers)
     }
 
     /// Whether the bucket's listing is suspended for keys that wait for other keys.
-    pub(super) fn is_congested(&self) -> bool {
-        self.barriers.held() >= MANY_MARKERS || self.working() >= 2 * MAX_BUSY
+    pub fn is_congested(self) -> bool {
+        self.markers >= MANY_MARKERS || self.working() >= 2 * MAX_BUSY
     }
 
-    /// Listings retry failed objects, so a suspended one would wait for ever for the markers that wait for those.
-    pub(super) fn retry_if_congested(&mut self, inventory: &Inventory, now_ms: u64) {
-        if !self.is_congested() || now_ms < self.next_retry_ms {
-            return;
-        }
-        self.next_retry_ms = now_ms.saturating_add(MIN_BACKOFF_MS);
-        let due = self.failing.iter().filter(|(_, failure)| failure.is_pending() && failure.due <= now_ms);
-        let due: Vec<_> = due.map(|(key, failure)| (key.clone(), failure.seen.clone())).collect();
-        for (key, seen) in due {
-            match seen {
-                Some(_) if self.debounced.contains_key(&key) => {}
-                Some(seen) => self.on_new_version(inventory, seen, now_ms),
-                None => self.find(key),
-            }
-        }
-        self.review_all(inventory);
+    pub fn allows_bucket_listing(self) -> bool {
+        self.allows_table_listing() && !self.is_congested()
+    }
+
+    pub fn allows_table_listing(self) -> bool {
+        self.ready < MAX_READY && self.debounced < MAX_DEBOUNCED
+    }
+
+    pub fn allows_bucket_sweep(self) -> bool {
+        self.checks < MAX_CHECKS && self.working() < MAX_BUSY && self.ready < MAX_READY
+    }
+
+    /// Buffered deletes do not pause a table's sweep: they may be waiting for its marker.
+    pub fn allows_table_sweep(self) -> bool {
+        self.checks < 2 * MAX_CHECKS
+    }
+
+    pub fn allows_hints(self) -> bool {
+        self.working() + self.debounced < MAX_BUSY
     }
 }
 
-impl ScanScheduler {
-    /// Whether the bucket's listing may continue.
-    pub fn has_capacity(&self) -> bool {
-        self.has_table_capacity() && !self.is_congested()
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn markers_suspend_only_the_listing_of_the_bucket() {
+        let load = Load { busy: MAX_BUSY, markers: MAX_BUSY, ..Load::default() };
+        assert!(!load.allows_bucket_listing());
+        assert!(load.allows_table_listing() && load.allows_bucket_sweep() && load.allows_hints());
     }
 
-    /// Whether a table's listing may continue. Held markers do not suspend it, because only its end releases them.
-    pub fn has_table_capacity(&self) -> bool {
-        self.waiting.len() < MAX_WAITING && self.debounced.len() < MAX_DEBOUNCED
-    }
-
-    /// Whether the caller may add a [hint](Self::hint). If not, it must leave the change to a listing.
-    pub fn accepts_hints(&self) -> bool {
-        self.working() + self.debounced.len() < MAX_BUSY
+    #[test]
+    fn busy_keys_pause_the_sweep_of_the_bucket_before_its_listing() {
+        let load = Load { busy: MAX_BUSY, ..Load::default() };
+        assert!(!load.allows_bucket_sweep() && !load.allows_hints());
+        assert!(load.allows_bucket_listing() && load.allows_table_sweep());
     }
 }

@@ -3,12 +3,8 @@
 //! A listing skips busy keys, whose request may predate it. So each of those gets a check of its own once it is idle.
 
 use std::collections::BTreeMap;
-use std::mem::take;
 
 use rhio_core::object::ObjectKey;
-
-use super::ScanScheduler;
-use crate::publisher::inventory::Inventory;
 
 /// What an awaited key still needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,61 +32,82 @@ pub(super) struct CatchUp {
     awaited: BTreeMap<ObjectKey, Need>,
 }
 
-impl ScanScheduler {
-    /// Starts to track the listing that is about to begin, in place of an earlier one.
-    pub fn begin_catch_up(&mut self) {
-        let awaited = self.busy.iter().map(|key| (key.clone(), Need::Recheck)).collect();
-        self.catch_up = CatchUp { phase: Phase::Collecting, awaited };
+impl CatchUp {
+    /// Tracks the listing that is about to begin.
+    pub fn begin<'a>(busy: impl Iterator<Item = &'a ObjectKey>) -> Self {
+        let awaited = busy.map(|key| (key.clone(), Need::Recheck)).collect();
+        Self { phase: Phase::Collecting, awaited }
     }
 
-    /// Stops tracking, because the listing has failed.
-    pub fn cancel_catch_up(&mut self) {
-        self.catch_up = CatchUp::default();
+    pub fn is_collecting(&self) -> bool {
+        self.phase == Phase::Collecting
     }
 
-    /// How many changes from before the tracked listing the log may still lack. That listing must be complete. An object
-    /// that is logged as unreadable does not count.
-    pub fn poll_catch_up(&mut self, inventory: &Inventory) -> usize {
-        if self.catch_up.phase == Phase::Collecting {
-            if self.unswept() > 0 {
-                return self.unswept() + self.busy.len();
-            }
-            let failing = self.failing.iter().map(|(key, _)| key);
-            for key in self.busy.iter().chain(self.debounced.keys()).chain(failing) {
-                self.catch_up.awaited.entry(key.clone()).or_insert(Need::Result);
-            }
-            self.catch_up.phase = Phase::Draining;
+    /// The listing lacks a busy key, so its check is skipped.
+    pub fn on_skipped(&mut self, key: &ObjectKey) {
+        if self.is_collecting() {
+            self.awaited.insert(key.clone(), Need::Recheck);
         }
-        let mut awaited = take(&mut self.catch_up.awaited);
-        awaited.retain(|key, need| {
-            if *need == Need::Recheck && !self.busy.contains(key) {
+    }
+
+    /// Everything that the listing found is scheduled, and these keys are not done yet.
+    pub fn end_collecting<'a>(&mut self, unfinished: impl Iterator<Item = &'a ObjectKey>) {
+        for key in unfinished {
+            self.awaited.entry(key.clone()).or_insert(Need::Result);
+        }
+        self.phase = Phase::Draining;
+    }
+
+    /// The skipped keys that have become idle. The caller must check each of them.
+    pub fn take_rechecks(&mut self, is_busy: impl Fn(&ObjectKey) -> bool) -> Vec<ObjectKey> {
+        let mut rechecks = Vec::new();
+        for (key, need) in &mut self.awaited {
+            if *need == Need::Recheck && !is_busy(key) {
                 *need = Need::Result;
-                self.find(key.clone());
+                rechecks.push(key.clone());
             }
-            self.is_unsettled(inventory, key)
-        });
-        self.catch_up.awaited = awaited;
-        self.catch_up.awaited.len() + usize::from(self.has_untracked_checks(inventory))
-    }
-
-    /// Whether the log may be wrong about this key without saying so.
-    fn is_unsettled(&self, inventory: &Inventory, key: &ObjectKey) -> bool {
-        let is_failing = self.failing.get(key).is_some_and(|failure| failure.vanished.is_none());
-        self.busy.contains(key) || self.debounced.contains_key(key) || (is_failing && !inventory.is_unread(key))
-    }
-
-    /// A listing lacks this key, and is about to schedule its check.
-    pub(super) fn catch_up_unlisted(&mut self, key: &ObjectKey) {
-        if self.catch_up.phase == Phase::Collecting && self.busy.contains(key) {
-            self.catch_up.awaited.insert(key.clone(), Need::Recheck);
         }
+        rechecks
+    }
+
+    /// Stops waiting for the keys that have settled. Returns how many are left.
+    pub fn retain(&mut self, is_unsettled: impl Fn(&ObjectKey) -> bool) -> usize {
+        self.awaited.retain(|key, _| is_unsettled(key));
+        self.awaited.len()
     }
 
     /// An entry for this key is durable. That also ends the wait for a key which is rewritten too often to be seen idle.
-    pub(super) fn catch_up_logged(&mut self, key: &ObjectKey) {
-        if self.catch_up.phase == Phase::Draining && self.catch_up.awaited.remove(key) == Some(Need::Recheck) {
-            self.catch_up.awaited.insert(key.clone(), Need::Result);
-            self.find(key.clone());
+    /// Returns whether the caller must check the key once more.
+    pub fn on_logged(&mut self, key: &ObjectKey) -> bool {
+        let needs_recheck = self.phase == Phase::Draining && self.awaited.remove(key) == Some(Need::Recheck);
+        if needs_recheck {
+            self.awaited.insert(key.clone(), Need::Result);
         }
+        needs_recheck
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::publisher::scan::fixtures::key;
+
+    #[test]
+    fn skipped_key_is_rechecked_once_when_idle() {
+        let mut catch_up = CatchUp::begin([key("skipped")].iter());
+        catch_up.end_collecting([key("skipped"), key("listed")].iter());
+        assert_eq!(catch_up.take_rechecks(|_| true), []);
+        assert_eq!(catch_up.take_rechecks(|_| false), [key("skipped")]);
+        assert_eq!(catch_up.take_rechecks(|_| false), []);
+    }
+
+    #[test]
+    fn key_that_is_never_idle_is_done_after_two_entries() {
+        let mut catch_up = CatchUp::begin([key("k")].iter());
+        catch_up.end_collecting([].iter());
+        assert!(catch_up.on_logged(&key("k")));
+        assert_eq!(catch_up.retain(|_| true), 1);
+        assert!(!catch_up.on_logged(&key("k")));
+        assert_eq!(catch_up.retain(|_| true), 0);
     }
 }

@@ -11,12 +11,11 @@ use std::collections::BTreeMap;
 use rhio_core::object::ObjectKey;
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_CHANGES, REASON_CHANGING, ScanRequest, ScanScheduler, ScannedObject};
+use super::request::{MTIME_STABLE_MS, ScannedObject};
 use crate::index::{Index, ObjectTable, Row};
+use crate::markers::CommitMarkers;
 use crate::publisher::inventory::Inventory;
 
-/// How long an mtime must stay the same to be trusted. S3 reports whole seconds.
-pub(super) const MTIME_STABLE_MS: u64 = 2_000;
 /// The most objects that are tracked in memory.
 pub(super) const MAX_MISMATCHES: usize = 20_000;
 
@@ -53,6 +52,7 @@ pub(super) struct ServedVersion<'a> {
 
 #[derive(Debug, Default)]
 pub(super) struct Mismatches {
+    markers: CommitMarkers,
     memory: BTreeMap<ObjectKey, Mismatch>,
     /// Those that did not fit into memory.
     spilled: Option<ObjectTable<Mismatch>>,
@@ -61,6 +61,10 @@ pub(super) struct Mismatches {
 }
 
 impl Mismatches {
+    pub fn set_markers(&mut self, markers: CommitMarkers) {
+        self.markers = markers;
+    }
+
     pub fn in_memory(&self) -> usize {
         self.memory.len()
     }
@@ -94,7 +98,7 @@ impl Mismatches {
     }
 
     /// Compares a listed version with the served one. Returns whether that confirms a mismatch.
-    fn compare(&mut self, index: &Index, listed: &ScannedObject, served: ServedVersion<'_>) -> bool {
+    fn record(&mut self, index: &Index, listed: &ScannedObject, served: ServedVersion<'_>) -> bool {
         let ServedVersion { size, modified, etag } = served;
         let last = self.remove(&listed.key);
         let is_like = (listed.size, listed.etag.as_str()) == (size, etag);
@@ -142,85 +146,48 @@ impl Mismatches {
         });
         first.map(|(key, _)| (key, self.confirmed))
     }
-}
 
-impl ScanScheduler {
     /// Markers are always tracked, because only the mtime shows that a `_SUCCESS` was written again.
-    fn is_untracked_mismatch(&self, key: &ObjectKey) -> bool {
-        self.mismatches.in_memory() >= MAX_MISMATCHES
-            && !self.mismatches.memory.contains_key(key)
-            && !self.barriers.markers.contains(key.as_str())
+    fn is_untracked(&self, key: &ObjectKey) -> bool {
+        self.in_memory() >= MAX_MISMATCHES && !self.memory.contains_key(key) && !self.markers.contains(key.as_str())
     }
 
     /// Compares a listed version with the served one. Returns whether a difference is not due to a concurrent write.
-    pub(super) fn compare_versions(
-        &mut self,
-        inventory: &Inventory,
-        listed: &ScannedObject,
-        served: ServedVersion<'_>,
-    ) -> bool {
-        self.is_untracked_mismatch(&listed.key) || self.mismatches.compare(inventory.index(), listed, served)
+    pub fn compare(&mut self, inventory: &Inventory, listed: &ScannedObject, served: ServedVersion<'_>) -> bool {
+        self.is_untracked(&listed.key) || self.record(inventory.index(), listed, served)
     }
 
     /// Whether a listed version need not be read, although it differs from the logged one.
-    pub(super) fn is_known_mismatch(&mut self, inventory: &Inventory, listed: &ScannedObject, now_ms: u64) -> bool {
-        if self.is_untracked_mismatch(&listed.key) {
+    pub fn is_known(&mut self, inventory: &Inventory, listed: &ScannedObject, now_ms: u64) -> bool {
+        if self.is_untracked(&listed.key) {
             let known = inventory.get(&listed.key);
             return known.is_some_and(|known| known.is_version_at_any_time(listed.size, &listed.etag));
         }
-        self.mismatches.explains(listed, now_ms)
+        self.explains(listed, now_ms)
     }
 
-    pub(super) fn may_mismatch(&self, inventory: &Inventory, key: &ObjectKey) -> bool {
-        self.mismatches.has(key) || (self.is_untracked_mismatch(key) && inventory.holds(key))
+    pub fn may_mismatch(&self, inventory: &Inventory, key: &ObjectKey) -> bool {
+        self.has(key) || (self.is_untracked(key) && inventory.holds(key))
     }
+}
 
-    /// Handles a read that found a different version than requested.
-    pub(super) fn on_version_mismatch(
-        &mut self,
-        inventory: &Inventory,
-        request: &ScanRequest,
-        current: Option<ScannedObject>,
-        now_ms: u64,
-    ) {
-        if let (ScanRequest::Read { seen, .. }, Some(current)) = (request, &current) {
-            let served = ServedVersion { size: current.size, modified: current.modified, etag: current.etag.as_str() };
-            if inventory.is_current(&current.key, current.size, current.modified, &current.etag) {
-                // The served version is already logged; only the listing disagrees.
-                self.compare_versions(inventory, seen, served);
-                return self.resolve(&current.key);
-            }
-            if seen.is_like(current) {
-                return match self.compare_versions(inventory, seen, served) {
-                    true => self.on_unstable_mtime(inventory, current),
-                    false => self.on_new_version(inventory, current.clone(), now_ms),
-                };
-            }
-        }
-        self.fail(inventory, request, REASON_CHANGING, MAX_CHANGES, 0, now_ms);
-        if let Some(seen) = current {
-            self.on_new_version(inventory, seen, now_ms);
-        }
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::publisher::scan::fixtures::{key, seen};
 
-    /// Handles an object whose mtime differs in every response. Size and ETag alone decide whether it is read.
-    fn on_unstable_mtime(&mut self, inventory: &Inventory, current: &ScannedObject) {
-        match self.known(inventory, current).map(|known| known.put(current.key.clone())) {
-            Some(put) => {
-                self.accept(inventory, put);
-                // The attributes may still have changed.
-                self.hint(current.key.clone());
-            }
-            None => {
-                // The object is not logged yet, so a failed read must be retried.
-                self.mismatches.clear(&current.key);
-                self.enqueue(ScanRequest::Read { seen: current.clone(), exact: false });
-            }
-        }
-    }
-
-    /// The first object whose listed version persistently differs from the served one, and the number of such objects.
-    pub fn version_mismatches(&self) -> Option<(&ObjectKey, usize)> {
-        self.mismatches.first()
+    #[test]
+    fn mismatch_counts_once_it_is_repeated() {
+        let inventory = Inventory::new();
+        let mut mismatches = Mismatches::default();
+        let listed = seen("k", 1);
+        let served = ServedVersion { size: 2, modified: 1, etag: "other" };
+        assert!(!mismatches.compare(&inventory, &listed, served));
+        assert!(mismatches.has(&key("k")) && !mismatches.is_known(&inventory, &listed, 0));
+        assert!(mismatches.compare(&inventory, &listed, served));
+        assert!(mismatches.is_known(&inventory, &listed, 0) && !mismatches.is_known(&inventory, &seen("k", 2), 0));
+        assert_eq!(mismatches.first(), Some((&key("k"), 1)));
+        assert!(!mismatches.compare(&inventory, &listed, ServedVersion { size: 1, modified: 1, etag: "e1" }));
+        assert_eq!(mismatches.first(), None);
     }
 }

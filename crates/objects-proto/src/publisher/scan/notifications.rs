@@ -13,8 +13,8 @@ use std::mem::take;
 use rhio_core::backoff::Backoff;
 use rhio_core::object::ObjectKey;
 
-use super::{MAX_BACKOFF_MS, MAX_FAILURES, ScanRequest, ScanResult, ScanScheduler};
-use crate::publisher::inventory::Inventory;
+use super::failures::{Failure, MAX_BACKOFF_MS};
+use super::request::ScanResult;
 
 const BACKOFF_MS: Backoff<u64> = Backoff::new(500, MAX_BACKOFF_MS);
 /// The retries while the bucket contradicts the notification. They span 7.5 s.
@@ -88,6 +88,18 @@ pub(super) struct Notifications {
 }
 
 impl Notifications {
+    /// Starts to process a notification, in place of the key's earlier one.
+    pub fn insert(&mut self, key: ObjectKey, change: NotifiedChange) {
+        self.unnotified.remove(&key);
+        self.remove(&key);
+        self.keys.insert(key, Notified { change, is_contradicted: false, retries: 0, checked_ms: 0, timer: None });
+    }
+
+    /// The number of keys that are still being processed, without deferred deletes.
+    pub fn active(&self) -> usize {
+        self.keys.len() - self.deferred.len()
+    }
+
     pub fn contains(&self, key: &ObjectKey) -> bool {
         self.keys.contains_key(key)
     }
@@ -111,7 +123,8 @@ impl Notifications {
         self.missed_at.get_or_insert(now_ms.saturating_add(GRACE_MS));
     }
 
-    fn defer(&mut self, key: &ObjectKey) {
+    /// The delete of a notified key must wait for the end of the first listing.
+    pub fn defer(&mut self, key: &ObjectKey) {
         if self.deferred.len() < MAX_DEFERRED {
             self.deferred.insert(key.clone());
         } else {
@@ -119,8 +132,112 @@ impl Notifications {
         }
     }
 
+    pub fn end_deferral(&mut self, key: &ObjectKey) {
+        self.deferred.remove(key);
+    }
+
     pub fn on_empty_listing(&mut self) {
         self.is_bucket_empty = true;
+    }
+
+    /// A listing has found a change, whose work is pending.
+    pub fn on_listed_change(&mut self, key: &ObjectKey) {
+        if self.contains(key) {
+            return;
+        }
+        if self.unnotified.len() < MAX_UNNOTIFIED {
+            self.unnotified.insert(key.clone());
+        } else {
+            self.has_missed = true;
+        }
+    }
+
+    /// A complete listing has ended, with these keys left to retry or resolve. Returns the deferred deletes, which the caller
+    /// must check again.
+    pub fn on_listed<'a>(
+        &mut self,
+        mut unfinished: impl Iterator<Item = &'a ObjectKey>,
+        now_ms: u64,
+    ) -> BTreeSet<ObjectKey> {
+        self.is_bucket_empty = false;
+        self.start_grace(now_ms);
+        self.has_missed |= unfinished.any(|key| !self.contains(key));
+        take(&mut self.deferred)
+    }
+
+    /// Compares a request's result with the key's notification. Returns whether it shows that a notified object exists.
+    pub fn on_result(&mut self, key: &ObjectKey, result: &ScanResult, now_ms: u64) -> bool {
+        if matches!(result, ScanResult::Changed(_)) {
+            // The listing was out of date, so it has found no change that a notification must report.
+            self.unnotified.remove(key);
+        }
+        let Some(notified) = self.keys.get_mut(key) else { return false };
+        notified.checked_ms = now_ms;
+        let etag = match result {
+            ScanResult::Put(put) => Some(put.etag.as_str()),
+            ScanResult::There(seen) | ScanResult::Described(seen, _) | ScanResult::Changed(Some(seen)) => {
+                Some(seen.etag.as_str())
+            }
+            ScanResult::Foreign(etag) => Some(etag.as_str()),
+            ScanResult::Gone => None,
+            ScanResult::Changed(None) | ScanResult::Hidden(_) | ScanResult::Failed(_) => return false,
+        };
+        notified.is_contradicted = notified.change.is_contradicted(etag);
+        if etag.is_some() {
+            // Only a listing resumes the deletes of a bucket that was empty.
+            self.needs_listing |= take(&mut self.is_bucket_empty);
+        }
+        etag.is_some()
+    }
+
+    /// A key has become idle, perhaps with a failure. Schedules the retry of its notification, or forgets that.
+    pub fn follow_up(&mut self, key: &ObjectKey, failure: Option<&Failure>) {
+        let Some(notified) = self.keys.get(key) else { return };
+        if self.deferred.contains(key) {
+            return;
+        }
+        let is_head_failure = failure.is_some_and(|failure| !failure.is_read());
+        let max_retries = match failure {
+            Some(_) if is_head_failure => MAX_HEAD_RETRIES,
+            Some(_) => MAX_READ_RETRIES,
+            None if notified.is_contradicted => MAX_RECHECKS,
+            None => 0,
+        };
+        if notified.retries < max_retries {
+            let due = notified.checked_ms.saturating_add(BACKOFF_MS.delay(notified.retries));
+            self.set_timer(key, Some(failure.map_or(due, |failure| failure.due().max(due))));
+        } else {
+            self.remove(key);
+            self.needs_listing |= is_head_failure;
+            self.has_missed |= failure.is_some_and(|failure| failure.is_pending());
+        }
+        if let Some(failure) = failure.filter(|failure| failure.is_read() && failure.is_persistent()) {
+            self.unreadable.insert(key.clone(), failure.reason().to_owned());
+        }
+    }
+
+    /// Pops a key whose retry is due.
+    pub fn pop_due(&mut self, now_ms: u64) -> Option<ObjectKey> {
+        let (_, key) = self.timers.first().filter(|(due, _)| *due <= now_ms).cloned()?;
+        self.set_timer(&key, None);
+        if let Some(notified) = self.keys.get_mut(&key) {
+            notified.retries = notified.retries.saturating_add(1);
+        }
+        Some(key)
+    }
+
+    pub fn take_listing_request(&mut self) -> bool {
+        take(&mut self.needs_listing)
+    }
+
+    pub fn take_missed(&mut self, now_ms: u64) -> bool {
+        let is_due = self.missed_at.take_if(|due| *due <= now_ms).is_some();
+        let is_overdue = is_due && !take(&mut self.unnotified).is_empty();
+        take(&mut self.has_missed) || is_overdue
+    }
+
+    pub fn take_unreadable(&mut self) -> BTreeMap<ObjectKey, String> {
+        take(&mut self.unreadable)
     }
 
     /// Returns whether the key was notified.
@@ -139,173 +256,43 @@ impl Notifications {
     }
 }
 
-impl ScanScheduler {
-    /// Schedules the check of a key that a notification has reported. Unlike a [hint](Self::hint), it can log a delete.
-    pub fn notify(&mut self, key: ObjectKey, change: NotifiedChange) {
-        let notified = Notified { change, is_contradicted: false, retries: 0, checked_ms: 0, timer: None };
-        self.unreported.on_notified(&key);
-        self.notifications.unnotified.remove(&key);
-        self.notifications.remove(&key);
-        self.notifications.keys.insert(key.clone(), notified);
-        self.hint(key);
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::publisher::scan::fixtures::key;
+
+    #[test]
+    fn contradicted_notification_is_rechecked_a_few_times() {
+        let mut notifications = Notifications::default();
+        notifications.insert(key("k"), NotifiedChange::Written(None));
+        let mut now_ms = 0;
+        for _ in 0..MAX_RECHECKS {
+            assert!(!notifications.on_result(&key("k"), &ScanResult::Gone, now_ms));
+            notifications.follow_up(&key("k"), None);
+            now_ms = notifications.next_due().unwrap();
+            assert_eq!(notifications.pop_due(now_ms), Some(key("k")));
+        }
+        notifications.follow_up(&key("k"), None);
+        assert_eq!((notifications.active(), notifications.next_due()), (0, None));
     }
 
-    /// The number of notified keys that are still being processed, without deferred deletes. The caller must bound it.
-    pub fn notified(&self) -> usize {
-        self.notifications.keys.len() - self.notifications.deferred.len()
+    #[test]
+    fn deferred_delete_returns_after_the_listing() {
+        let mut notifications = Notifications::default();
+        notifications.insert(key("k"), NotifiedChange::Deleted);
+        notifications.defer(&key("k"));
+        notifications.follow_up(&key("k"), None);
+        assert_eq!(notifications.active(), 0);
+        assert_eq!(notifications.on_listed([].iter(), 0), BTreeSet::from([key("k")]));
+        assert_eq!(notifications.active(), 1);
     }
 
-    /// Whether a request serves a notification, so that it should not wait behind those of a listing.
-    pub fn is_urgent(&self, request: &ScanRequest) -> bool {
-        let key = request.key();
-        matches!(request, ScanRequest::Witness(_))
-            || self.notifications.contains(key)
-            || self.withdrawals.is_awaited(key)
-    }
-
-    /// Whether a notification needs a listing now. Each request is returned once.
-    pub fn take_listing_request(&mut self) -> bool {
-        take(&mut self.notifications.needs_listing)
-    }
-
-    /// Whether, since the last call, a change has turned up that notifications have missed.
-    pub fn take_missed(&mut self, now_ms: u64) -> bool {
-        let notifications = &mut self.notifications;
-        let is_due = notifications.missed_at.take_if(|due| *due <= now_ms).is_some();
-        let is_overdue = is_due && !take(&mut notifications.unnotified).is_empty();
-        take(&mut notifications.has_missed) || is_overdue
-    }
-
-    /// The notified objects that have joined [`unread`](Self::unread) since the last call, each with its error.
-    pub fn take_unreadable(&mut self) -> BTreeMap<ObjectKey, String> {
-        take(&mut self.notifications.unreadable)
-    }
-}
-
-impl ScanScheduler {
-    /// A listing differs from the catalog at this key, and the work for it has been scheduled.
-    pub(super) fn on_listed_change(&mut self, key: &ObjectKey) {
-        let is_pending =
-            (self.busy.contains(key) && !self.rechecking.contains(key)) || self.debounced.contains_key(key);
-        let notifications = &mut self.notifications;
-        if !is_pending || notifications.contains(key) {
-            return;
-        }
-        if notifications.unnotified.len() < MAX_UNNOTIFIED {
-            notifications.unnotified.insert(key.clone());
-        } else {
-            notifications.has_missed = true;
-        }
-    }
-
-    /// A complete listing has ended, and the checks of the keys that it lacked have been scheduled.
-    pub(super) fn on_listed(&mut self, now_ms: u64) {
-        let notifications = &mut self.notifications;
-        notifications.is_bucket_empty = false;
-        notifications.start_grace(now_ms);
-        let pending = self.failing.iter().filter(|(_, failure)| failure.is_pending()).map(|(key, _)| key);
-        let has_missed = pending.chain(&self.unresolved).any(|key| !notifications.contains(key));
-        notifications.has_missed |= has_missed;
-        take(&mut notifications.deferred).into_iter().for_each(|key| self.hint(key));
-    }
-
-    /// Compares a request's result with the key's notification.
-    pub(super) fn check_notified(&mut self, key: &ObjectKey, result: &ScanResult, now_ms: u64) {
-        let notifications = &mut self.notifications;
-        if matches!(result, ScanResult::Changed(_)) {
-            // The listing was out of date, so it has found no change that a notification must report.
-            notifications.unnotified.remove(key);
-        }
-        let Some(notified) = notifications.keys.get_mut(key) else { return };
-        notified.checked_ms = now_ms;
-        let etag = match result {
-            ScanResult::Put(put) => Some(put.etag.as_str()),
-            ScanResult::There(seen) | ScanResult::Described(seen, _) | ScanResult::Changed(Some(seen)) => {
-                Some(seen.etag.as_str())
-            }
-            ScanResult::Foreign(etag) => Some(etag.as_str()),
-            ScanResult::Gone => None,
-            ScanResult::Changed(None) | ScanResult::Hidden(_) | ScanResult::Failed(_) => return,
-        };
-        notified.is_contradicted = notified.change.is_contradicted(etag);
-        if etag.is_some() {
-            // Only a listing ends the hold on the deletes of a bucket that was empty.
-            notifications.needs_listing |= take(&mut notifications.is_bucket_empty);
-            if self.listed {
-                self.missing.offer(key);
-            }
-        }
-    }
-
-    /// A `CheckKey` has found an object absent. Returns whether to confirm that as a delete.
-    pub(super) fn on_checked_key_absent(&mut self, inventory: &Inventory, key: &ObjectKey) -> bool {
-        let is_published = inventory.holds(key) || self.previous.holds(key);
-        if !is_published {
-            // No subscriber has a copy that `Complete` would delete.
-            self.unresolved.remove(key);
-        }
-        if !self.notifications.contains(key) {
-            // No listing checks a key of older epochs again.
-            return self.listed && self.unresolved.contains(key) && self.previous.holds(key);
-        }
-        // Witnesses, and the tables whose commits a delete must wait for, are known only after the first listing.
-        if is_published && !self.listed {
-            self.notifications.defer(key);
-        } else {
-            self.notifications.deferred.remove(key);
-        }
-        if !is_published {
-            self.end_debounce(key);
-            self.resolve(key);
-        }
-        is_published && self.listed
-    }
-
-    /// A key has become idle. Schedules the retry of its notification, or forgets that.
-    pub(super) fn follow_up(&mut self, key: &ObjectKey) {
-        let notifications = &mut self.notifications;
-        let Some(notified) = notifications.keys.get(key) else { return };
-        if notifications.deferred.contains(key) || self.debounced.contains_key(key) {
-            return;
-        }
-        let failure = self.failing.get(key);
-        let is_head_failure = failure.is_some_and(|failure| failure.seen.is_none());
-        let max_retries = match failure {
-            Some(_) if is_head_failure => MAX_HEAD_RETRIES,
-            Some(_) => MAX_READ_RETRIES,
-            None if notified.is_contradicted => MAX_RECHECKS,
-            None => 0,
-        };
-        if notified.retries < max_retries {
-            let due = notified.checked_ms.saturating_add(BACKOFF_MS.delay(notified.retries));
-            notifications.set_timer(key, Some(failure.map_or(due, |failure| failure.due.max(due))));
-        } else {
-            notifications.remove(key);
-            notifications.needs_listing |= is_head_failure;
-            notifications.has_missed |= failure.is_some_and(|failure| failure.is_pending());
-        }
-        if let Some(failure) = failure
-            && !is_head_failure
-            && failure.is_logged
-            && failure.attempts >= MAX_FAILURES
-        {
-            notifications.unreadable.insert(key.clone(), failure.reason.clone());
-        }
-    }
-
-    /// Schedules the retries that are due.
-    pub(super) fn retry_notified(&mut self, now_ms: u64) {
-        while let Some((_, key)) = self.notifications.timers.first().filter(|(due, _)| *due <= now_ms).cloned() {
-            self.notifications.set_timer(&key, None);
-            if let Some(notified) = self.notifications.keys.get_mut(&key) {
-                notified.retries = notified.retries.saturating_add(1);
-            }
-            // A failed read gets the attributes itself, and a successful `CheckKey` would clear its reported error.
-            if self.listed && self.failing.get(&key).is_some_and(|failure| failure.seen.is_some()) {
-                self.find(key);
-            } else {
-                self.hint(key);
-            }
-        }
+    #[test]
+    fn listed_change_is_missed_after_the_grace_period() {
+        let mut notifications = Notifications::default();
+        notifications.on_listed_change(&key("k"));
+        notifications.on_listed([].iter(), 0);
+        assert!(!notifications.take_missed(GRACE_MS - 1));
+        assert!(notifications.take_missed(GRACE_MS));
     }
 }

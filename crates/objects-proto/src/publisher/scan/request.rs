@@ -3,6 +3,9 @@
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{Attributes, ObjectKey};
 
+/// How long an mtime must stay the same to be trusted. S3 reports whole seconds.
+pub(super) const MTIME_STABLE_MS: u64 = 2_000;
+
 /// An object as a listing or a HEAD reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScannedObject {

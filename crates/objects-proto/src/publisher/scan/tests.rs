@@ -1,9 +1,12 @@
 use std::cell::Cell;
+use std::collections::BTreeMap;
 
 use rhio_core::id::BlobHash;
-use rhio_core::log::catalog::{Put, Unread};
+use rhio_core::log::catalog::{CatalogEntry, Put, Unread};
 use rhio_core::object::Attributes;
 
+use super::failures::{MAX_BACKOFF_MS, MIN_BACKOFF_MS, REASON_ABSENT, REASON_CHANGING};
+use super::fixtures::{key, put, seen};
 use super::hidden::REASON_INACCESSIBLE;
 use super::*;
 
@@ -14,21 +17,6 @@ mod deletes;
 mod notifications;
 
 const QUIET_PERIOD_MS: u64 = 2_000;
-
-fn key(name: &str) -> ObjectKey {
-    ObjectKey::new(name).unwrap()
-}
-
-/// Version `version` of an object, written at that time.
-fn seen(name: &str, version: u64) -> ScannedObject {
-    ScannedObject { key: key(name), size: 1, modified: version, etag: format!("e{version}") }
-}
-
-fn put(seen: &ScannedObject) -> Put {
-    let ScannedObject { key, size, modified, etag } = seen.clone();
-    let hash = BlobHash::from_bytes([modified as u8; 32]);
-    Put { key, hash, size, modified, etag, attributes: Attributes::default() }
-}
 
 /// An author whose entries are durable immediately.
 struct Author {

@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 
 use rhio_core::object::ObjectKey;
 
-use super::ScanScheduler;
-
 /// How long after its entry a change may still be notified.
 const GRACE_MS: u64 = 3_000;
 /// The most changes that are tracked. One is enough for a report.
@@ -38,24 +36,23 @@ impl Unreported {
             *stage = Stage::Logged;
         }
     }
-}
 
-impl ScanScheduler {
-    /// From now on, every change that a listing finds should have had a notification.
-    pub fn expect_notifications(&mut self) {
-        self.unreported.is_tracking = true;
+    pub fn start_tracking(&mut self) {
+        self.is_tracking = true;
     }
 
-    /// Notifications were lost for a known reason, so no change is unreported until they are expected again.
-    pub fn excuse_notifications(&mut self) {
-        self.unreported = Unreported::default();
+    /// A listing is the first to find that this key differs from the catalog.
+    pub fn on_listed(&mut self, key: &ObjectKey) {
+        if self.is_tracking && self.changes.len() < MAX_TRACKED {
+            self.changes.entry(key.clone()).or_insert(Stage::Listed);
+        }
     }
 
-    /// The keys of the changes that have turned out to be unreported since the last call.
-    pub fn take_unreported(&mut self, now_ms: u64) -> Vec<ObjectKey> {
+    /// The changes that have turned out to be unreported. Forgets those whose work has ended without an entry.
+    pub fn take_overdue(&mut self, now_ms: u64, is_in_progress: impl Fn(&ObjectKey) -> bool) -> Vec<ObjectKey> {
         let mut overdue = Vec::new();
-        self.unreported.changes.retain(|key, stage| match *stage {
-            Stage::Listed => self.busy.contains(key) || self.debounced.contains_key(key),
+        self.changes.retain(|key, stage| match *stage {
+            Stage::Listed => is_in_progress(key),
             Stage::Logged => {
                 *stage = Stage::Due(now_ms.saturating_add(GRACE_MS));
                 true
@@ -68,15 +65,28 @@ impl ScanScheduler {
         });
         overdue
     }
+}
 
-    /// A listing differs from the catalog at this key, and is about to schedule the work for it.
-    pub(super) fn track_unreported(&mut self, key: &ObjectKey) {
-        let is_known = self.busy.contains(key)
-            || self.debounced.contains_key(key)
-            || self.failing.get(key).is_some()
-            || self.notifications.contains(key);
-        if self.unreported.is_tracking && !is_known && self.unreported.changes.len() < MAX_TRACKED {
-            self.unreported.changes.entry(key.clone()).or_insert(Stage::Listed);
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::publisher::scan::fixtures::key;
+
+    #[test]
+    fn only_a_logged_change_without_a_notification_is_reported() {
+        let mut unreported = Unreported::default();
+        unreported.on_listed(&key("early"));
+        unreported.start_tracking();
+        for name in ["silent", "notified", "stale"] {
+            unreported.on_listed(&key(name));
         }
+        for name in ["early", "silent", "notified"] {
+            unreported.on_logged(&key(name));
+        }
+        assert_eq!(unreported.take_overdue(0, |_| false), []);
+        unreported.on_notified(&key("notified"));
+        unreported.on_logged(&key("stale"));
+        assert_eq!(unreported.take_overdue(GRACE_MS, |_| false), [key("silent")]);
+        assert_eq!(unreported.take_overdue(2 * GRACE_MS, |_| false), []);
     }
 }

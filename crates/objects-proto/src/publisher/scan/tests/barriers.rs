@@ -14,7 +14,7 @@ pub(super) fn names(entries: &[CatalogEntry]) -> Vec<&str> {
 }
 
 impl Author {
-    /// Runs the listing that held markers need, and returns its prefix.
+    /// Runs the listing that buffered markers need, and returns its prefix.
     pub(super) fn list_table(&mut self, objects: &[ScannedObject]) -> String {
         self.try_list_table(objects).unwrap()
     }

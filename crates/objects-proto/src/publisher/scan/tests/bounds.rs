@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::barriers::{author, names};
 use super::*;
-use crate::index::{Index, MemoryStore, Record, Store, TableId};
+use crate::index::{Index, MemoryStore, Record, Store, StoreError, TableId};
 use crate::publisher::inventory::ListingOutcome;
 use crate::publisher::scan::capacity::MANY_MARKERS;
 use crate::publisher::scan::failures::{MAX_LOGGED, MAX_PENDING};
 use crate::publisher::scan::mismatches::{MAX_MISMATCHES, ServedVersion};
-use crate::publisher::scan::overflow::MAX_ADMITTED;
+use crate::publisher::scan::ordering::overflow::MAX_ADMITTED;
 
 const PAGE: usize = 1_000;
 /// Twice the checks that any cursor schedules at once.
@@ -46,7 +46,7 @@ impl Daemon {
     /// One that has just loaded a complete catalog of these objects.
     fn restarted(objects: &[ScannedObject]) -> Self {
         let mut daemon = Self::new(&[]);
-        daemon.author.scheduler.complete = true;
+        daemon.author.scheduler.epoch = Epoch::new(Inventory::new(), true);
         puts(objects).iter().chain([&CatalogEntry::Complete]).for_each(|entry| daemon.author.inventory.apply(entry));
         daemon
     }
@@ -56,7 +56,7 @@ impl Daemon {
         let Author { scheduler, inventory, now } = &mut self.author;
         loop {
             let requests: Vec<_> = std::iter::from_fn(|| scheduler.next(inventory, *now)).collect();
-            self.peak = self.peak.max(scheduler.busy.len()).max(scheduler.unresolved.len());
+            self.peak = self.peak.max(scheduler.work.len()).max(scheduler.epoch.unresolved().len());
             let mut is_idle = requests.is_empty();
             for request in requests {
                 let result = respond(&request);
@@ -345,18 +345,18 @@ fn untracked_failures_are_logged_block_nothing_and_share_a_backoff() {
     };
     let mut daemon = Daemon::new(&[]);
     daemon.sync(&all, &respond);
-    assert_eq!(daemon.author.scheduler.failing.iter().count(), MAX_PENDING + MAX_LOGGED);
+    assert_eq!(daemon.author.scheduler.failures.iter().count(), MAX_PENDING + MAX_LOGGED);
     assert_eq!((daemon.author.inventory.len(), daemon.author.inventory.is_complete()), (1, false));
     daemon.author.now += MIN_BACKOFF_MS;
     daemon.sync(&all, &respond);
     assert_eq!((daemon.author.inventory.unread(), daemon.logged.last()), (count, Some(&CatalogEntry::Complete)));
-    assert_eq!(daemon.author.scheduler.failing.iter().count(), MAX_LOGGED);
+    assert_eq!(daemon.author.scheduler.failures.iter().count(), MAX_LOGGED);
 
     reads.set(0);
     daemon.sync(&all, &respond);
     assert_eq!((reads.get(), daemon.author.scheduler.pending()), (0, Some(0)));
     // A rewritten object is read at once, but only once.
-    let untracked = all.iter_mut().find(|seen| daemon.author.scheduler.failing.get(&seen.key).is_none()).unwrap();
+    let untracked = all.iter_mut().find(|seen| daemon.author.scheduler.failures.get(&seen.key).is_none()).unwrap();
     *untracked = seen(untracked.key.as_str(), 2);
     for _ in 0..2 {
         daemon.sync(&all, &respond);
@@ -371,7 +371,7 @@ fn untracked_failures_are_logged_block_nothing_and_share_a_backoff() {
 fn beyond_the_tracked_mismatches_size_and_etag_decide() {
     let mut author = Author::new(&[], QUIET_PERIOD_MS);
     for listed in objects(MAX_MISMATCHES, |number| number.to_string()) {
-        author.scheduler.compare_versions(
+        author.scheduler.mismatches.compare(
             &author.inventory,
             &listed,
             ServedVersion { size: 1, modified: 2, etag: "e1" },

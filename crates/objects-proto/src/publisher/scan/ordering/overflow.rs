@@ -1,10 +1,10 @@
-//! Bounds the new and rewritten commit markers that a table's listing adds while too many are held.
+//! Bounds the new and rewritten commit markers that a table's listing adds while too many are buffered.
 //!
 //! Key order is not commit order, so the choice is made at the listing's end. It keeps the markers that are logged first: those
 //! of inner tables, and then the lowest ranks. None of them waits for one that is left out, so each listing makes progress.
 //!
 //! The exception is a logged marker that differs from every listing, although reading it finds nothing to log. It would be
-//! chosen each time, so after the first it is exempt from the choice. It is held only if it is rewritten. If that happens to
+//! chosen each time, so after the first it is exempt from the choice. It is buffered only if it is rewritten. If that happens to
 //! many, all exemptions end.
 
 use std::cmp::Reverse;
@@ -12,21 +12,21 @@ use std::collections::BTreeMap;
 
 use rhio_core::object::ObjectKey;
 
-use super::ScannedObject;
 use crate::index::{Index, Set, key_prefix};
 use crate::markers;
 use crate::markers::Rank;
+use crate::publisher::scan::request::ScannedObject;
 
 /// The most markers that one listing admits.
-pub(super) const MAX_ADMITTED: usize = 5_000;
+pub const MAX_ADMITTED: usize = 5_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Overflow {
     /// By the length of the table's name, rank and key.
     candidates: BTreeMap<(Reverse<usize>, Rank, ObjectKey), ScannedObject>,
-    /// The key hashes of the logged markers that were admitted, and have not been held since. A collision admits one more.
+    /// The key hashes of the logged markers that were admitted, and have not been buffered since. A collision admits one more.
     exempt: Option<Set<u64>>,
-    /// The exempt markers that have been held since the last listing ended.
+    /// The exempt markers that have been buffered since the last listing ended.
     rewritten: usize,
 }
 
@@ -54,7 +54,7 @@ impl Overflow {
         self.exempt.iter_mut().for_each(Set::clear);
     }
 
-    pub fn on_held(&mut self, key: &ObjectKey) {
+    pub fn on_buffered(&mut self, key: &ObjectKey) {
         self.rewritten += usize::from(self.exempt.as_mut().is_some_and(|exempt| exempt.remove(&key_prefix(key))));
         if self.rewritten > MAX_ADMITTED {
             self.clear_exemptions();
