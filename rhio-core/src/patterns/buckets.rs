@@ -1,11 +1,12 @@
 //! Expands the entries of `subscribe.s3_buckets` whose `node` or `remote_bucket` is a pattern.
 
+use super::destinations::{Writers, has_other_author, instantiate, selects, shares_keys};
 use super::expansion::Expansion;
 use super::facts::{Author, Context, Input};
 use super::listing::SourceKind;
 use super::report::{Outcome, Reason, Report};
 use crate::settings::patterns::{BUCKET_VARIABLE, NODE_VARIABLE, is_bucket_name, is_pattern, matches};
-use crate::settings::router::{PeerRef, SubscribeBucket};
+use crate::settings::router::SubscribeBucket;
 
 /// The most buckets that one entry replicates, and the most that it remembers as gone.
 const MAX_BUCKETS: usize = 1000;
@@ -13,12 +14,13 @@ const MAX_BUCKETS: usize = 1000;
 pub fn expand(cx: &Context, expansion: &mut Expansion) {
     // Also has the subscriptions that wait for their record to be stored.
     let mut accepted = cx.configured.subscribe.s3_buckets.clone();
+    let writers = Writers::new(cx);
     for template in &cx.configured.subscribe.bucket_patterns {
         let SubscribeBucket { name, remote_bucket, author, .. } = template;
         let report = Report::new("subscribe.s3_buckets", name.as_deref(), remote_bucket, Some(author));
         let mut planner = Planner { cx, template, report, accepted: &mut accepted, count: 0 };
         if is_pattern(remote_bucket) {
-            planner.expand_listed(expansion);
+            planner.expand_listed(&writers, expansion);
         } else {
             planner.expand_named(expansion);
         }
@@ -45,7 +47,7 @@ impl Planner<'_> {
         }
     }
 
-    fn expand_listed(&mut self, expansion: &mut Expansion) {
+    fn expand_listed(&mut self, writers: &Writers, expansion: &mut Expansion) {
         let Self { cx, template, .. } = *self;
         self.report.missing.extend(cx.missing_listings(&template.author, SourceKind::Bucket));
         for author in cx.authors(&template.author) {
@@ -64,8 +66,7 @@ impl Planner<'_> {
         for (author, mut record) in cx.sources(&template.author, SourceKind::Bucket, |_| true) {
             let id = record.id();
             let stored = cx.facts.records.get(&id);
-            let is_selected = matches(&template.remote_bucket.replace(NODE_VARIABLE, &author.title()), &id.name);
-            if !is_selected || stored.is_none() && unlisted.is_some() {
+            if !selects(template, author, &id.name) || stored.is_none() && unlisted.is_some() {
                 continue;
             }
             let mut entry = self.instantiate(author, &id.name);
@@ -91,8 +92,14 @@ impl Planner<'_> {
                 && record.source.copy_of.is_some_and(|origin| origin == cx.me || local != Some(&id.name));
             record.is_created |= is_missing && is_per_source;
             entry.create &= !may_loop;
-            let admitted =
-                if may_loop && is_missing { Err(Outcome::Skipped(Reason::Copy)) } else { self.admit(&entry) };
+            let is_new = stored.is_none_or(|stored| stored.is_gone);
+            let admitted = match &entry.local_bucket {
+                _ if may_loop && is_missing => Err(Outcome::Skipped(Reason::Copy)),
+                Some(bucket) if writers.displace(cx, &entry, is_new) => {
+                    Err(Outcome::Refused(Reason::Conflict(bucket.clone())))
+                }
+                _ => self.admit(&entry),
+            };
             if let Err(outcome) = admitted {
                 self.report.add(Some(author), &id.name, outcome);
                 continue;
@@ -108,22 +115,10 @@ impl Planner<'_> {
     }
 
     fn instantiate(&self, author: Author, bucket: &str) -> SubscribeBucket {
-        let template = self.template;
-        // A variable without its pattern is literal text.
-        let node = if is_pattern(&template.author.to_string()) { author.title() } else { NODE_VARIABLE.to_owned() };
-        let remote_bucket = bucket.replace(NODE_VARIABLE, &node);
-        let matched = if is_pattern(&template.remote_bucket) { remote_bucket.as_str() } else { BUCKET_VARIABLE };
-        let replace = |text: &String| text.replace(NODE_VARIABLE, &node).replace(BUCKET_VARIABLE, matched);
         SubscribeBucket {
             name: Some(self.report.label(Some(author), bucket)),
             pattern: Some(self.report.name.clone()),
-            local_bucket: template.local_bucket.as_ref().map(replace),
-            prefix: replace(&template.prefix),
-            local_prefix: replace(&template.local_prefix),
-            backup_prefix: template.backup_prefix.as_ref().map(replace),
-            remote_bucket,
-            author: PeerRef::Key(author.key),
-            ..template.clone()
+            ..instantiate(self.template, author, bucket)
         }
     }
 
@@ -133,8 +128,7 @@ impl Planner<'_> {
             return Err(Outcome::Refused(Reason::Invalid(name.clone())));
         }
         for other in self.accepted.iter().filter(|other| shares_keys(entry, other)) {
-            let is_same_author = other.author.resolve(self.cx.nodes) == entry.author.resolve(self.cx.nodes);
-            if is_same_author && other.remote_bucket == entry.remote_bucket {
+            if !has_other_author(self.cx, entry, other) && other.remote_bucket == entry.remote_bucket {
                 return Err(Outcome::Skipped(Reason::OtherEntry));
             }
             if let Some(bucket) = &entry.local_bucket {
@@ -148,14 +142,4 @@ impl Planner<'_> {
         self.accepted.push(entry.clone());
         Ok(())
     }
-}
-
-/// Whether the keys of one subscription overlap the keys or backups of the other.
-fn shares_keys(one: &SubscribeBucket, other: &SubscribeBucket) -> bool {
-    let scope = |entry: &SubscribeBucket| format!("{}{}", entry.local_prefix, entry.prefix);
-    let reaches = |entry: &SubscribeBucket, keys: String| {
-        let overlaps = |prefix: &String| prefix.starts_with(&keys) || keys.starts_with(prefix);
-        overlaps(&scope(entry)) || entry.backup_prefix.as_ref().is_some_and(overlaps)
-    };
-    one.local_bucket == other.local_bucket && (reaches(one, scope(other)) || reaches(other, scope(one)))
 }

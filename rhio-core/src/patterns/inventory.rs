@@ -55,6 +55,7 @@ fn cause(outcome: &Outcome) -> Option<Cause> {
         Reason::Mirror => Cause::Mirror,
         Reason::Internal => Cause::Reserved,
         Reason::OtherEntry => Cause::Named,
+        Reason::Collected => Cause::Collected,
         _ => Cause::Other,
     })
 }

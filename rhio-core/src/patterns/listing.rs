@@ -100,6 +100,8 @@ pub enum Cause {
     Reserved,
     /// An entry that names it decides its readers.
     Named,
+    /// The author stores other nodes' objects in it, which a mirror would lack.
+    Collected,
     #[serde(other)]
     Other,
 }

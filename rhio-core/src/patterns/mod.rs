@@ -4,6 +4,7 @@
 //! [`Listing`], and the stored [`Record`] of each source that was accepted before.
 
 mod buckets;
+mod destinations;
 mod dropped;
 mod expansion;
 mod facts;
@@ -40,6 +41,7 @@ pub fn expand(configured: &DesiredEntries, nodes: &[Node], me: PublicKey, facts:
     mirrors::subscribe(&cx, &mut expansion);
     streams::expand(&cx, &mut expansion);
     buckets::expand(&cx, &mut expansion);
+    destinations::withhold_collected(&cx, &mut expansion);
     inventory::take(&cx, &mut expansion);
     gaps::find(&cx, &mut expansion);
     expansion

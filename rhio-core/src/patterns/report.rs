@@ -83,6 +83,11 @@ pub enum Reason {
     #[error("a bucket's name may have only ASCII letters, digits, '.', '-' and '_'; rename it")]
     BucketName,
     #[error(
+        "this node collects other nodes' objects in it, which a mirror would lack; to publish its own objects, give it an \
+         entry with its exact name"
+    )]
+    Collected,
+    #[error(
         "'exclude' has '{0}', which resembles it; add the stream's exact name to 'exclude', or publish it in an entry of \
          its own"
     )]
@@ -144,6 +149,10 @@ fn advice(cause: Cause) -> &'static str {
         Cause::Named => {
             "the author publishes it in an entry of its own, and not to this node; add this node to that entry's 'allow', \
              or leave it out of the pattern"
+        }
+        Cause::Collected => {
+            "the author collects other nodes' objects in it, which a mirror does not cover; to move without it, replace \
+             'remote_bucket' here with names or patterns that leave it out"
         }
         Cause::Other => {
             "the author cannot publish it; remove the cause that `rhio status` gives there, or leave it out of the pattern"

@@ -51,8 +51,8 @@ pub enum BucketGap {
     )]
     NotAtSource(KeySample),
     #[error(
-        "objects have other tags at the source (at least {0}); set the same tags at both sites, or add the bucket to \
-         'exclude'"
+        "objects have other tags at the source (at least {0}); set the same tags at both sites, or leave the bucket out \
+         of 'remote_bucket'"
     )]
     OtherTags(KeySample),
 }

@@ -1,10 +1,12 @@
 //! Finds the replicas in a bucket with `mirror` that are not the author's current objects, and
-//! [claims](crate::writer::claims) them. An application has restored them, or their author is lost.
+//! [claims](crate::writer::claims) them. An application has restored them, or their author is lost. A third node
+//! that is still a peer is not lost, so its copies stay its own.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
 use rhio_objects_proto::subscriber::transfer_plan::{Expectation, TransferPlan};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
@@ -27,6 +29,17 @@ const NOTICE_DELAY: Duration = Duration::from_secs(60);
 const PAGE_LEN: usize = 1000;
 const MAX_CONCURRENT: usize = 8;
 
+enum Finding {
+    /// The key has an object that is to be published now.
+    Claimed,
+    ThirdNodeCopy(ThirdNodeCopy),
+}
+
+struct ThirdNodeCopy {
+    key: ObjectKey,
+    author: PublicKey,
+}
+
 pub async fn run(destination: &Destination, mirror: &MirrorState) -> ! {
     let Destination { cx, subscription, .. } = destination;
     let mut succeeded_at = Instant::now();
@@ -42,8 +55,21 @@ pub async fn run(destination: &Destination, mirror: &MirrorState) -> ! {
             continue;
         };
         let started = Instant::now();
-        match Box::pin(examine(destination, &publication)).await {
-            Ok(()) => {
+        let examined = Box::pin(examine(destination, &publication)).await;
+        let mut pause = (started.elapsed() * PAUSE_FACTOR).min(MAX_PAUSE);
+        match examined {
+            // The replicas stay unexamined, so the other site cannot take its bucket for complete.
+            Ok(Some(ThirdNodeCopy { key, author })) => {
+                let author = cx.replication.short_name(&author);
+                let message = format!("the other site does not get the copies from node {author}, such as '{key}'");
+                let diagnostic = Diagnostic::new(ErrorCode::NotRepublished, message);
+                if subscription.notices.record(NOTICE, &diagnostic) {
+                    subscription.status.report_error(&diagnostic);
+                }
+                succeeded_at = Instant::now();
+                pause = MAX_PAUSE;
+            }
+            Ok(None) => {
                 *mirror.examined.lock() = found;
                 succeeded_at = Instant::now();
                 subscription.notices.clear(NOTICE);
@@ -57,14 +83,16 @@ pub async fn run(destination: &Destination, mirror: &MirrorState) -> ! {
             }
         }
         drop(permit);
-        sleep((started.elapsed() * PAUSE_FACTOR).min(MAX_PAUSE)).await;
+        sleep(pause).await;
     }
 }
 
-async fn examine(destination: &Destination, publication: &BucketPublication) -> Result<()> {
+/// Returns one of the copies that it has left to their author.
+async fn examine(destination: &Destination, publication: &BucketPublication) -> Result<Option<ThirdNodeCopy>> {
     let subscription = &destination.subscription;
     ensure!(query(subscription, TransferPlan::is_complete).await?, "the author's catalog is incomplete");
     let mut has_claimed = false;
+    let mut third_node_copy = None;
     let mut after = None::<ObjectKey>;
     loop {
         let page = publication.read_inventory(|inventory| inventory.replicas_after(after.as_ref(), PAGE_LEN));
@@ -84,15 +112,19 @@ async fn examine(destination: &Destination, publication: &BucketPublication) -> 
         let claims = stream::iter(suspects).map(|(key, _)| async move {
             claim_if_restored(destination, &key).await.map_err(|error| anyhow!("'{key}': {error}"))
         });
-        let claimed: Vec<bool> = claims.buffer_unordered(MAX_CONCURRENT).try_collect().await?;
-        has_claimed |= claimed.contains(&true);
+        let findings: Vec<_> = claims.buffer_unordered(MAX_CONCURRENT).try_collect().await?;
+        for finding in findings.into_iter().flatten() {
+            match finding {
+                Finding::Claimed => has_claimed = true,
+                Finding::ThirdNodeCopy(copy) => third_node_copy = Some(copy),
+            }
+        }
     }
     ensure!(!has_claimed || publication.await_published().await.is_some(), "the bucket's changes are not published");
-    Ok(())
+    Ok(third_node_copy)
 }
 
-/// Returns whether the key has an object that is to be published now.
-async fn claim_if_restored(destination: &Destination, key: &ObjectKey) -> Result<bool> {
+async fn claim_if_restored(destination: &Destination, key: &ObjectKey) -> Result<Option<Finding>> {
     let Destination { cx, subscription, .. } = destination;
     let bucket = &*subscription.bucket;
     let state = async || {
@@ -102,9 +134,16 @@ async fn claim_if_restored(destination: &Destination, key: &ObjectKey) -> Result
     };
     let began = Instant::now();
     let before = state().await?;
-    let Some(mut object) = bucket.head(key).await? else { return Ok(false) };
+    let Some(mut object) = bucket.head(key).await? else { return Ok(None) };
     adoption::resolve(cx, bucket, key, &mut object).await?;
-    let Some(hash) = origin_hash(&object) else { return Ok(false) };
+    let Some(hash) = origin_hash(&object) else { return Ok(None) };
+    let origin = object.own_origin().and_then(|origin| origin.author.parse::<PublicKey>().ok());
+    if let (Expectation::Absent, ..) = before
+        && let Some(author) = origin.filter(|author| ![subscription.author, cx.me].contains(author))
+        && cx.replication.links.configured_peers().contains(&author)
+    {
+        return Ok(Some(Finding::ThirdNodeCopy(ThirdNodeCopy { key: key.clone(), author })));
+    }
     let is_restored = match &before {
         (_, Some(copy), _) if copy.version.hash() != hash => true,
         // `deletes: keep` leaves such replicas behind on purpose.
@@ -113,9 +152,9 @@ async fn claim_if_restored(destination: &Destination, key: &ObjectKey) -> Result
         _ => false,
     };
     if !is_restored {
-        return Ok(false);
+        return Ok(None);
     }
     ensure!(state().await? == before && cx.registry.role().sends_successors(), "it is being replicated");
     claims::claim(destination, key, &object, began).await?;
-    Ok(true)
+    Ok(Some(Finding::Claimed))
 }

@@ -10,6 +10,7 @@ use testkit::{Cluster, NatsOptions, eventually};
 
 use super::sites::{has_problem, health_is, identical, refusal, role_is, send, use_leaf_ports};
 
+mod collected;
 mod rollbacks;
 
 const FILES: &str = "files";
@@ -373,8 +374,8 @@ async fn undo(site: &Cluster, key: &str, saved: &[(String, String)], content: &[
     site.bucket(FILES).unwrap().put_with(key, content.to_vec(), &headers).await;
 }
 
-async fn metadata(site: &Cluster, key: &str) -> Vec<(String, String)> {
-    let (headers, _) = site.bucket(FILES).unwrap().head(key).await.unwrap();
+async fn metadata(site: &Cluster, bucket: &str, key: &str) -> Vec<(String, String)> {
+    let (headers, _) = site.bucket(bucket).unwrap().head(key).await.unwrap();
     let metadata: Vec<_> = headers.into_iter().filter(|(name, _)| name.starts_with("x-amz-meta-")).collect();
     assert!(metadata.iter().any(|(name, _)| name.contains("rhio")), "{metadata:?}");
     metadata
@@ -386,7 +387,7 @@ async fn a_change_that_is_undone_with_rhios_metadata_loses_nothing() {
     move_site(&a, &b, &model).await;
     let mut saved = BTreeMap::new();
     for key in ["a0", "a1", "a2", "a3"] {
-        saved.insert(key, (metadata(&b, key).await, model.0[key].clone()));
+        saved.insert(key, (metadata(&b, FILES, key).await, model.0[key].clone()));
     }
     // These are undone after the echo.
     model.delete(&b, "a0").await;
