@@ -19,6 +19,8 @@ const KEY_OVERHEAD: usize = 112;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Version {
     Known(Put),
+    /// It has vanished at an age at which that counts as a move. It exists only if a subscriber stores it.
+    Vanished(Put),
     /// The author could not read it, for this reason.
     Unreadable(String),
 }
@@ -54,6 +56,32 @@ impl Encoded {
     }
 }
 
+/// What the marks of a version prove, in rising order.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Proof {
+    #[default]
+    None,
+    /// It was moved or deleted.
+    Vanished,
+    /// The named nodes have confirmed their copies.
+    Stored,
+}
+
+/// A version that a restore includes.
+struct Listed {
+    entry: Encoded,
+    has_vanished: bool,
+}
+
+impl Listed {
+    fn into_version(self) -> Version {
+        match self.entry.into_version() {
+            Version::Known(put) if self.has_vanished => Version::Vanished(put),
+            version => version,
+        }
+    }
+}
+
 /// What exists of a key.
 #[derive(Default)]
 struct Versions {
@@ -63,13 +91,15 @@ struct Versions {
     epoch: usize,
     /// The author has moved `latest`.
     is_moved: bool,
+    /// It outlasts `is_moved` if `latest` is published again, as when its delete takes effect late.
+    proof: Proof,
     /// The earlier versions that the author has moved.
-    moved: Vec<Encoded>,
+    moved: Vec<Listed>,
 }
 
 impl Versions {
     fn footprint(&self, key: &ObjectKey) -> usize {
-        let entries = self.latest.iter().chain(&self.moved);
+        let entries = self.latest.iter().chain(self.moved.iter().map(|it| &it.entry));
         entries.map(|entry| KEY_OVERHEAD + key.as_str().len() + entry.0.len()).sum()
     }
 
@@ -77,16 +107,23 @@ impl Versions {
         self.latest.is_none() && self.moved.is_empty()
     }
 
+    fn has_vanished(&self) -> bool {
+        self.is_moved && self.proof == Proof::Vanished
+    }
+
     /// Each earlier content is listed once, under its second key.
-    fn into_list(self, key: ObjectKey) -> impl Iterator<Item = (ObjectKey, Encoded)> {
-        let moved = self.moved.into_iter().filter_map(|entry| {
+    fn into_list(mut self, key: ObjectKey) -> impl Iterator<Item = (ObjectKey, Listed)> {
+        let has_vanished = self.has_vanished();
+        // Of the versions with one content, the last is listed.
+        self.moved.sort_by_key(|it| !it.has_vanished);
+        let moved = self.moved.into_iter().filter_map(|Listed { entry, has_vanished }| {
             let Version::Known(put) = entry.into_version() else { return None };
             let second_key = ObjectKey::new(moves::second_key(key.as_str(), &put.hash, None));
             let key = second_key.or_else(|_| ObjectKey::new(put.hash.to_string())).ok()?;
-            Some((key.clone(), Encoded::new(&CatalogEntry::Put(Put { key, ..put }))))
+            Some((key.clone(), Listed { entry: Encoded::new(&CatalogEntry::Put(Put { key, ..put })), has_vanished }))
         });
         let moved: BTreeMap<_, _> = moved.collect();
-        moved.into_iter().chain(self.latest.map(|latest| (key, latest)))
+        moved.into_iter().chain(self.latest.map(|entry| (key, Listed { entry, has_vanished })))
     }
 }
 
@@ -99,7 +136,7 @@ pub struct Page {
 impl Page {
     pub fn into_versions(self) -> impl ExactSizeIterator<Item = (ObjectKey, Version)> {
         let entries: Vec<_> = self.versions.into_iter().flat_map(|(key, versions)| versions.into_list(key)).collect();
-        entries.into_iter().map(|(key, entry)| (key, entry.into_version()))
+        entries.into_iter().map(|(key, listed)| (key, listed.into_version()))
     }
 }
 
@@ -160,7 +197,11 @@ impl Replay {
             (CatalogEntry::Delete(key), _) => self.replace(key, None),
             // A moved object still exists, at the subscribers.
             (CatalogEntry::Unread(unread), _) if moves::marked(entry).is_some() => {
-                self.versions.get_mut(&unread.key).into_iter().for_each(|it| it.is_moved = true);
+                let proof = if moves::is_presumed(unread) { Proof::Vanished } else { Proof::Stored };
+                if let Some(versions) = self.versions.get_mut(&unread.key) {
+                    versions.is_moved = true;
+                    versions.proof = versions.proof.max(proof);
+                }
             }
             (CatalogEntry::Put(put), _) => self.replace(&put.key, Some(Encoded::new(entry))),
             (CatalogEntry::Unread(unread), _) => self.replace(&unread.key, Some(Encoded::new(entry))),
@@ -179,9 +220,12 @@ impl Replay {
             |at: usize| self.scopes.get(at).and_then(Option::as_deref).is_some_and(moves::is_move_scope);
         let has_moved =
             before.is_moved || before.epoch != epoch && [before.epoch, epoch].into_iter().any(is_move_epoch);
+        let has_vanished = before.has_vanished();
+        let is_repeated = latest == before.latest;
+        let proof = if is_repeated { before.proof } else { Proof::None };
         let mut moved = before.moved;
-        moved.extend(before.latest.filter(|replaced| has_moved && latest.as_ref() != Some(replaced)));
-        let versions = Versions { latest, epoch, is_moved: false, moved };
+        moved.extend(before.latest.filter(|_| has_moved && !is_repeated).map(|entry| Listed { entry, has_vanished }));
+        let versions = Versions { latest, epoch, is_moved: false, proof, moved };
         self.bytes += versions.footprint(key);
         self.versions.extend((!versions.is_empty()).then(|| (key.clone(), versions)));
         while self.bytes > self.max_bytes
@@ -324,6 +368,27 @@ mod tests {
         let second = ObjectKey::new("a.~0101010101010101~").unwrap();
         assert_eq!(restored(&log[..7], 1), Ok(BTreeMap::from([(key, 3), (second.clone(), 1)])));
         assert_eq!(restored(&log, 1), Ok(BTreeMap::from([(second, 1)])));
+    }
+
+    #[test]
+    fn a_version_has_only_vanished_unless_its_copies_were_confirmed() {
+        let key = ObjectKey::new("a").unwrap();
+        let have_vanished = |entries: &[CatalogEntry]| {
+            let mut replay = Replay::new(None, 10_000);
+            replay.begin_epoch();
+            entries.iter().chain([&CatalogEntry::Complete]).for_each(|entry| replay.apply(entry, |_| true));
+            let versions = replay.finish().unwrap().into_versions();
+            versions.map(|(_, version)| matches!(version, Version::Vanished(_))).collect::<Vec<_>>()
+        };
+        let moved = || moves::mark(key.clone());
+        let gone = || moves::presumed_mark(key.clone());
+        assert_eq!(have_vanished(&[put(&key, 1), gone()]), [true]);
+        assert_eq!(have_vanished(&[put(&key, 1), gone(), put(&key, 1)]), [false]);
+        assert_eq!(have_vanished(&[put(&key, 1), moved(), put(&key, 1), gone()]), [false]);
+        assert_eq!(have_vanished(&[put(&key, 1), moved(), put(&key, 2), gone()]), [false, true]);
+        assert_eq!(have_vanished(&[put(&key, 1), gone(), put(&key, 2), moved()]), [true, false]);
+        let again = [put(&key, 1), moved(), put(&key, 2), put(&key, 1), gone(), put(&key, 3)];
+        assert_eq!(have_vanished(&again), [false, false]);
     }
 
     #[test]

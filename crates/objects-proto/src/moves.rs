@@ -3,7 +3,7 @@
 //! No subscriber may follow such a delete, so the catalog never states or implies it:
 //!
 //! - A moved key gets a [`mark`] in place of a delete. The mark is durable before the object is deleted.
-//! - A delete that the author finds itself becomes a mark too, if it [may have been a move](may_have_moved).
+//! - A delete that the author finds itself becomes a [`presumed_mark`], if it [may have been a move](may_have_moved).
 //! - An epoch has a [`scope`] of its own kind, whose keys no later epoch deletes by leaving them out.
 //!
 //! When a moved key is written again, a subscriber first copies the moved version to its [`second_key`].
@@ -14,6 +14,8 @@ use rhio_core::object::ObjectKey;
 
 /// The entry format is frozen, so a mark is an unreadable object with this reason. Earlier releases keep their copy.
 const REASON: &str = "the author has moved it to other nodes";
+/// The size of a [`presumed_mark`]. Earlier releases ignore the size of a mark.
+const PRESUMED: u64 = 1;
 const SCOPE_PREFIX: &str = "move:";
 
 /// The entry that takes a key out of the catalog, and leaves its copies alone.
@@ -21,7 +23,16 @@ pub fn mark(key: ObjectKey) -> CatalogEntry {
     CatalogEntry::Unread(Unread::new(key, 0, REASON))
 }
 
-/// The key, if the entry is a [`mark`].
+/// The mark of an object that has vanished. It acts like any other, but does not say that a node has stored the object.
+pub fn presumed_mark(key: ObjectKey) -> CatalogEntry {
+    CatalogEntry::Unread(Unread::new(key, PRESUMED, REASON))
+}
+
+pub fn is_presumed(mark: &Unread) -> bool {
+    mark.size == PRESUMED
+}
+
+/// The key, if the entry is a [`mark`] or a [`presumed_mark`].
 pub fn marked(entry: &CatalogEntry) -> Option<&ObjectKey> {
     let CatalogEntry::Unread(unread) = entry else { return None };
     (unread.reason == REASON && unread.place().is_none()).then_some(&unread.key)
@@ -85,6 +96,8 @@ mod tests {
         let key = ObjectKey::new("a").unwrap();
         let entry = CatalogEntry::Unread(Unread::new(key.clone(), 0, "the author has moved it to other nodes"));
         assert_eq!((marked(&entry), &mark(key.clone())), (Some(&key), &entry));
+        let presumed = CatalogEntry::Unread(Unread::new(key.clone(), 1, "the author has moved it to other nodes"));
+        assert_eq!((marked(&presumed), &presumed_mark(key.clone())), (Some(&key), &presumed));
         assert_eq!(marked(&CatalogEntry::Unread(Unread::new(key, 0, "denied"))), None);
         assert_eq!([scope("ab"), end_scope("move:ab"), end_scope("ab")], ["move:ab", "move:ab:end", "ab"]);
     }

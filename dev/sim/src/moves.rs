@@ -207,7 +207,7 @@ impl Run {
         let known = inventory.get(key).or_else(|| scan.remembered().get(key));
         let is_old = known.is_some_and(|it| moves::may_have_moved(key, it.modified(), MIN_AGE_MS, self.now));
         if *has_moves && is_old && self.broken != Some(Broken::TrustVanished) {
-            moves::mark(key.clone())
+            moves::presumed_mark(key.clone())
         } else {
             entry
         }

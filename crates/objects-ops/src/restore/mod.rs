@@ -198,6 +198,7 @@ impl<'a> Restore<'a> {
                     report.bytes = report.bytes.saturating_add(size);
                 }
                 Ok((Outcome::Existing, _)) => report.existing += 1,
+                Ok((Outcome::Deleted, _)) => {}
                 Err(error) if is_own => add_missing(report, key.as_str(), format!("{error:#}; {AT_OTHER_SITE}")),
                 Err(error) => add_missing(report, key.as_str(), format!("{error:#}")),
             }
@@ -256,6 +257,7 @@ async fn restore_one(
 ) -> (ObjectKey, anyhow::Result<(Outcome, u64)>) {
     let outcome = match &version {
         Version::Known(put) => restorer.restore(put).await.map(|outcome| (outcome, put.size)),
+        Version::Vanished(put) => restorer.restore_if_stored(put).await.map(|outcome| (outcome, put.size)),
         Version::Unreadable(reason) => Err(anyhow!("the author could not read it: {reason}")),
     };
     (key, outcome)

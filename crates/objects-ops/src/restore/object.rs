@@ -24,6 +24,8 @@ pub enum Outcome {
     Written,
     /// The target has this content already.
     Existing,
+    /// The version has vanished at the author, and has no copy here.
+    Deleted,
 }
 
 pub struct Restorer<'a> {
@@ -54,24 +56,43 @@ impl Restorer<'_> {
         }
         let local = self.subscription.keys.local(&put.key)?;
         let mut failure = None;
-        let backups = backup::locations(self.backup_prefix, &local, &put.hash);
-        let aside = aside::locations(&self.subscription.keys, &local, &put.hash);
-        for from in [local].into_iter().chain(backups).chain(aside) {
-            let found = match self.source.head(&from).await {
-                Err(BucketError::Unsuitable(_)) => None,
-                found => found?,
-            };
-            let Some(object) =
-                found.filter(|it| it.size == put.size && origin_hash(it).is_none_or(|it| it == put.hash))
-            else {
-                continue;
-            };
+        for from in self.locations(local, put) {
+            let Some(object) = self.find(&from, put).await? else { continue };
             match self.write(put, &key, Some((&from, &object))).await {
                 Ok(()) => return Ok(Outcome::Written),
                 Err(error) => failure = Some(error.context(format!("failed to copy '{from}'"))),
             }
         }
         Err(failure.unwrap_or_else(|| anyhow!("no backup has this version; it has expired, or has not arrived")))
+    }
+
+    /// Like [`restore`](Self::restore), for a version that the author may have deleted before it arrived.
+    pub async fn restore_if_stored(&self, put: &Put) -> Result<Outcome> {
+        let Ok(local) = self.subscription.keys.local(&put.key) else { return Ok(Outcome::Deleted) };
+        for from in self.locations(local, put) {
+            let Some(object) = self.find(&from, put).await? else { continue };
+            if origin_hash(&object).is_some() || has_content(&*self.source, &from, &object, &put.hash, put.size).await?
+            {
+                return self.restore(put).await;
+            }
+        }
+        Ok(Outcome::Deleted)
+    }
+
+    /// Where the version of a local key may be.
+    fn locations(&self, local: ObjectKey, put: &Put) -> Vec<ObjectKey> {
+        let backups = backup::locations(self.backup_prefix, &local, &put.hash);
+        let aside = aside::locations(&self.subscription.keys, &local, &put.hash);
+        [local].into_iter().chain(backups).chain(aside).collect()
+    }
+
+    /// The object at one of those locations, unless its metadata shows other content.
+    async fn find(&self, from: &ObjectKey, put: &Put) -> Result<Option<Object>> {
+        let found = match self.source.head(from).await {
+            Err(BucketError::Unsuitable(_)) => None,
+            found => found?,
+        };
+        Ok(found.filter(|it| it.size == put.size && origin_hash(it).is_none_or(|it| it == put.hash)))
     }
 
     /// The object becomes visible only if its content has the author's hash. It gets no origin, so it is this site's own.

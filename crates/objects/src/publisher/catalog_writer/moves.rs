@@ -33,7 +33,7 @@ impl CatalogWriter {
             known.is_some_and(|known| moves::may_have_moved(key, known.modified(), min_age, now_millis()))
         };
         let marked = changes.entries().iter().map(|entry| match entry {
-            CatalogEntry::Delete(key) if may_have_moved(key) => moves::mark(key.clone()),
+            CatalogEntry::Delete(key) if may_have_moved(key) => moves::presumed_mark(key.clone()),
             other => other.clone(),
         });
         // It has as many entries as before.
