@@ -492,8 +492,8 @@ error_codes! {
          '.rhio-probe-bucket-' objects in the author's and restart the subscriber";
     ObjectKeyInUse: "object-key-taken" =>
         "The key is used by a destination object that was not replicated from this author.",
-        "to take the author's version, delete or rename the object in the destination bucket, then run 'rhio resync' \
-         for the subscription; to keep both, subscribe into another bucket";
+        "to take the author's version too, rename the object in the destination bucket, which may be its only copy, \
+         then run 'rhio resync' for the subscription; or subscribe into another bucket";
     BackupFailed: "object-backup-failed" =>
         "The backup or second key of a replicated object has failed, so the object is not replaced or deleted.",
         "allow rhio to list, read and write the destination and its 'backup_prefix', free space in the bucket, or \
@@ -636,7 +636,7 @@ error_codes! {
         "set 'import.bucket' (and 's3'); blobs referenced within the last day are then fetched";
     BlobRefused: "blob-refused" =>
         "A file that a message refers to cannot be stored: its key is taken, or the import bucket drops rhio's metadata.",
-        "delete or rename the object that has the blob's key, or set 'import.bucket' to another bucket";
+        "rename the object that has the blob's key, or set 'import.bucket' to another bucket";
     BlobUnavailable: "blob-unavailable" =>
         "No connected peer serves a named blob, or the import bucket is failing.",
         "check that a connected peer publishes the content in a bucket that this node may read, and that \
