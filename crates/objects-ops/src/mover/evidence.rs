@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use rhio_core::id::PublicKey;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
@@ -121,7 +121,9 @@ pub async fn confirm(
         if nodes.len() >= rule.copies {
             deadline = deadline.min(Instant::now() + RECEIPT_TIMEOUT);
         } else if nodes.len() + pending < rule.copies {
-            check_refusals(rule, &audits)?;
+            if let Some(first) = batch.first() {
+                check_refusals(rule, &audits).with_context(|| format!("'{}' stays", first.put.key))?;
+            }
             deadline = Instant::now();
         }
         let has_all_receipts = pending == 0 && evidence.receipts.len() == nodes.len();

@@ -12,7 +12,7 @@ use anyhow::{Result, anyhow};
 use rhio_core::backoff::Backoff;
 use rhio_core::object::ObjectKey;
 use rhio_objects_proto::moves::is_movable;
-use rhio_objects_proto::publisher::inventory::{AgeCursor, Inventory};
+use rhio_objects_proto::publisher::inventory::{AgeCursor, CatalogPosition, Inventory};
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::runtime::supervisor::BoxedTask;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
@@ -20,18 +20,19 @@ use tokio::time::{Instant, sleep};
 
 use batches::{Group, MAX_BATCH};
 use evidence::{Candidate, Evidence};
-use losses::Losses;
 use open_files::OpenFiles;
 use rhio_objects::context::Context;
 use rhio_objects::publication::moves::Rule;
 use rhio_objects::publication::{BucketPublication, CatalogEnd};
+use unsigned::Unsigned;
 
 mod batches;
 mod disk;
 mod evidence;
-mod losses;
+mod left_out;
 mod open_files;
 mod removal;
+mod unsigned;
 mod versioning;
 
 /// The objects that are read while the inventory is locked.
@@ -54,7 +55,7 @@ pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>) -> BoxedTask {
             examined: None,
             resume: (0, 0),
             reading: Duration::ZERO,
-            losses: Losses::new(),
+            unsigned: Unsigned::new(),
             undeleted: None,
         };
         let running = async {
@@ -64,11 +65,12 @@ pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>) -> BoxedTask {
     })
 }
 
-/// Everything that can make an object movable. A pass is repeated only after it has changed.
+/// Everything that can make an object movable or blocked. A pass is repeated only after it has changed.
 #[derive(PartialEq, Eq)]
 struct Fingerprint {
     rule: Rule,
     receipts: Vec<u64>,
+    catalog: Option<CatalogPosition>,
     /// The time of the oldest object that is not due.
     next_modified: Option<u64>,
 }
@@ -83,7 +85,7 @@ struct Mover<'a> {
     resume: AgeCursor,
     /// How long the last pass has read the inventory and checked files.
     reading: Duration,
-    losses: Losses,
+    unsigned: Unsigned,
     undeleted: Option<Undeleted>,
 }
 
@@ -143,18 +145,13 @@ impl Mover<'_> {
         let Some((objects, next_modified)) = self.read_ages(due).await else { return Ok(MIN_PAUSE) };
         let Ok(evidence) = Evidence::stored(cx, publication, &view, &rule).await else { return Ok(MIN_PAUSE) };
         publication.moves.report.lock().waiting_for = evidence.waiting_for(&rule, objects);
-        let fingerprint = Fingerprint { receipts: evidence.versions(), next_modified, rule: rule.clone() };
+        let catalog = publication.read_inventory(Inventory::position).flatten();
+        let fingerprint = Fingerprint { receipts: evidence.versions(), catalog, next_modified, rule: rule.clone() };
         if self.examined.as_ref() != Some(&fingerprint) {
-            let is_final = if evidence.has_enough_nodes() {
-                self.pass(&view, &rule, &evidence, due).await?
-            } else {
-                OpenFiles::default().report(publication, &rule);
-                self.losses.set_unsigned(Vec::new());
-                true
-            };
+            let is_final = self.pass(&view, &rule, &evidence, due).await?;
             self.examined = is_final.then_some(fingerprint);
         }
-        Box::pin(self.losses.report(cx, publication, &rule)).await;
+        Box::pin(self.unsigned.report(cx, publication, &rule)).await;
         Ok(next_modified.map_or(MAX_PAUSE, |modified| Duration::from_millis(modified.saturating_sub(due))))
     }
 
@@ -186,7 +183,7 @@ impl Mover<'_> {
                         unsigned.extend(group.into_iter().map(|it| it.put.key).take(MAX_BATCH - unsigned.len()));
                     }
                 }
-                cursor = next;
+                cursor = next.filter(|_| evidence.has_enough_nodes() || unsigned.len() < MAX_BATCH);
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -215,7 +212,7 @@ impl Mover<'_> {
             }
         }
         open_files.report(publication, rule);
-        self.losses.set_unsigned(unsigned);
+        self.unsigned.set(unsigned);
         failures.into_iter().next().map_or(Ok(is_final), Err)
     }
 

@@ -39,6 +39,7 @@ impl Rule {
 pub enum Condition {
     FullDisk,
     LostCopies,
+    LeftOut,
     UncheckedFile,
     OpenFile,
     NoLeases,
@@ -48,12 +49,14 @@ pub enum Condition {
 impl Condition {
     /// Whether it degrades the node's health. The others are notices.
     pub fn is_problem(self) -> bool {
-        matches!(self, Self::FullDisk | Self::LostCopies | Self::UncheckedFile)
+        matches!(self, Self::FullDisk | Self::LostCopies | Self::LeftOut | Self::UncheckedFile)
     }
 
     fn code(self) -> ErrorCode {
         match self {
-            Self::FullDisk | Self::LostCopies | Self::UncheckedFile | Self::OpenFile => ErrorCode::MoveBlocked,
+            Self::FullDisk | Self::LostCopies | Self::LeftOut | Self::UncheckedFile | Self::OpenFile => {
+                ErrorCode::MoveBlocked
+            }
             Self::NoLeases => ErrorCode::MoveByAge,
             Self::Versioning => ErrorCode::MoveVersioned,
         }

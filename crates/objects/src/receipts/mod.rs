@@ -3,5 +3,6 @@
 //! [`wait`] finds which objects the receipts do not cover yet.
 
 pub mod audit;
+pub mod left_out;
 pub mod statements;
 pub mod wait;

@@ -28,6 +28,8 @@ use crate::runtime::clock::now_micros;
 
 /// An audit may list millions of objects.
 pub const AUDIT_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The reason of a node that has no subscription to audit. Authors compare it, so it never changes.
+pub const NOT_SUBSCRIBED: &str = "it does not subscribe to this target";
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
 /// What to check, by the author's bucket, prefix and subjects.
@@ -39,6 +41,9 @@ pub struct Request {
     /// If there are any, only these keys need a check.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<String>,
+    /// Whether to name the `keys` that the subscriber leaves out. It may then skip the check, so no receipt may count.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub explain: bool,
     /// The subject filters of a stream's publications.
     pub subjects: Vec<String>,
     /// That stream's name.
@@ -99,6 +104,9 @@ pub struct AuditResult {
     /// Whether it also keeps a moved object when its key is written again. Releases before 0.7 do not.
     #[serde(default)]
     pub keeps_moved: bool,
+    /// Why it does not store an object, by the index of its key, if the request had `explain`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub left_out: BTreeMap<usize, String>,
     /// Where the subscriber writes, if the request had `identify`.
     destinations: Vec<Destination>,
     /// The version of each receipt after the audit, by `LOG/SUBSCRIPTION`.
@@ -126,7 +134,21 @@ impl AuditResult {
         let next_version = now_micros();
         let own = cx.receipts.signed_by(cx.me, author);
         let versions = own.iter().map(|receipt| (name(receipt), receipt.claim().version)).collect();
-        Self { lost, follows_deletes, knows_moves: true, keeps_moved: true, destinations, versions, next_version }
+        Self {
+            lost,
+            follows_deletes,
+            knows_moves: true,
+            keeps_moved: true,
+            left_out: BTreeMap::new(),
+            destinations,
+            versions,
+            next_version,
+        }
+    }
+
+    #[must_use]
+    pub fn with_left_out(self, left_out: BTreeMap<usize, String>) -> Self {
+        Self { left_out, ..self }
     }
 
     fn min_version(&self, receipt: &Receipt) -> u64 {

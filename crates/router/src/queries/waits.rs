@@ -429,6 +429,7 @@ fn start_audits(cx: &Contexts, target: &Target) -> Auditor {
         bucket,
         prefix: prefix.unwrap_or_default(),
         keys: Vec::new(),
+        explain: false,
         subjects,
         stream: target.stream.clone(),
         identify,

@@ -9,7 +9,8 @@ use rhio_core::subject::Filter;
 use rhio_core::wire::CloseCode;
 use rhio_net::protocol::receipts::AUDIT_REQUEST;
 use rhio_net::{Incoming, rpc};
-use rhio_replication::receipts::audit::{AUDIT_TIMEOUT, AuditResult, Request, Response};
+use rhio_objects::receipts::left_out;
+use rhio_replication::receipts::audit::{AUDIT_TIMEOUT, AuditResult, NOT_SUBSCRIBED, Request, Response};
 use rhio_replication::runtime::timeouts::{RESPONSE_TIMEOUT, within};
 use rhio_replication::session_error::SessionError;
 use tokio::time::timeout;
@@ -45,11 +46,14 @@ pub(super) async fn serve(cx: &Contexts, incoming: Incoming) -> Result<(), Sessi
     Ok(())
 }
 
-const NOT_SUBSCRIBED: &str = "it does not subscribe to this target";
-
 /// Queues an audit with each matching subscription, for a key prefix (empty for a stream), and sums the lost items.
 /// With `identify`, the result describes the destinations, so that the author can detect a shared one.
 async fn audit(cx: &Contexts, author: PublicKey, request: &Request) -> Result<AuditResult, String> {
+    let left_out = left_out::explain(&cx.objects, author, request);
+    // A destination that refuses every object would fail the check too.
+    if !left_out.is_empty() && left_out.len() == request.keys.len() {
+        return Ok(AuditResult::sign(&cx.replication, author, 0, false, Vec::new()).with_left_out(left_out));
+    }
     let filters: Vec<_> = request.subjects.iter().filter_map(|filter| Filter::parse(filter).ok()).collect();
     let mut outcomes = Vec::new();
     let mut follows_deletes = false;
@@ -94,5 +98,5 @@ async fn audit(cx: &Contexts, author: PublicKey, request: &Request) -> Result<Au
         lost +=
             stop.run_until_cancelled(outcome).await.and_then(Result::ok).ok_or("its subscription has stopped")??;
     }
-    Ok(AuditResult::sign(&cx.replication, author, lost, follows_deletes, destinations))
+    Ok(AuditResult::sign(&cx.replication, author, lost, follows_deletes, destinations).with_left_out(left_out))
 }

@@ -121,6 +121,32 @@ async fn only_versions_that_have_not_moved_are_replaced_and_deleted() {
 }
 
 #[tokio::test]
+async fn a_restore_misses_a_lost_version_and_no_deleted_one_that_never_arrived() {
+    let (mut a, mut b) =
+        sites(Kind::Folder, Kind::Folder, json!({"deletes": "follow", "backup_prefix": ".old/"})).await;
+    b.create_bucket("restored").await;
+    a.rhio.allow_event("move-blocked");
+    b.rhio.allow_events(["object-unsuitable", "object-missed"]);
+    start(&mut a, &mut b).await;
+    put(&a, "out", "dir", "moved").await;
+    wait_until_gone(&a, "out", "dir").await;
+    put(&a, "out", "dir/x", "clashes").await;
+    eventually!(SOON, "the block", a.rhio.has_text("'dir/x' stays"));
+    delete(&a, "out", "dir/x").await;
+    eventually!(SOON, "the delete to be logged", a.rhio.get("/health").await.json()["problems"] == json!([]));
+    write_and_move(&a, "later").await;
+
+    let now = jiff::Timestamp::now().to_string();
+    b.rhio.cli_ok(&["restore", "inbox", "--at", &now, "--to", "restored/all"]).await;
+    assert_eq!(keys(&b, "restored").await, ["all/d/0001.JPG", "all/dir"]);
+
+    delete(&b, "inbox", "dir").await;
+    let output = b.rhio.cli(&["restore", "inbox", "--at", &now, "--to", "restored/rest"]).await;
+    assert!(output.status.code() == Some(1) && format!("{output:?}").contains("1 missing"), "{output:?}");
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_hub_that_misses_the_move_follows_no_later_delete() {
     let (mut a, mut b) = following().await;
     // The hub may stop during an audit.

@@ -236,7 +236,8 @@ async fn parts_that_a_job_deletes_before_they_move_are_set_aside() {
 #[tokio::test]
 async fn a_marker_waits_for_the_operator_while_it_would_stand_over_moved_parts() {
     const CODE: &str = "table-has-moved-parts";
-    let (a, mut b, events) = first_run_with_move("0s").await;
+    let (mut a, mut b, events) = first_run_with_move("0s").await;
+    a.rhio.allow_event("move-blocked");
     b.rhio.allow_event(CODE);
     for key in ["j/old", SUCCESS] {
         wait_until_gone(&a, "out", key).await;

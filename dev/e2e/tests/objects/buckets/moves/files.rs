@@ -216,7 +216,7 @@ fn subscribe(hub: &mut Cluster, edge: &Cluster, settings: &Value) {
 
 async fn assert_named_until_widened(settings: Value, cause: &str) {
     let (mut a, mut b) = sites(Kind::Folder, to_b("0s")).await;
-    a.rhio.allow_event("move-blocked");
+    a.rhio.allow_events(["move-blocked", "bucket_subscription_denied"]);
     b.rhio.allow_event("not-published-for-us");
     subscribe(&mut b, &a, &settings);
     start(&mut a, &mut b).await;
@@ -238,6 +238,60 @@ async fn an_object_that_the_hub_leaves_out_is_a_problem_until_the_hub_takes_it()
         Box::pin(assert_named_until_widened(json!({"fetch": "on_demand"}), "'fetch'")),
         Box::pin(assert_named_until_widened(json!({"remote_bucket": "typo"}), "does not subscribe")),
     );
+}
+
+#[tokio::test]
+async fn a_dropped_subscription_is_a_problem_until_its_objects_are_gone() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("0s")).await;
+    a.rhio.allow_event("move-blocked");
+    start(&mut a, &mut b).await;
+    put(&a, "out", "first", "first").await;
+    wait_until_gone(&a, "out", "first").await;
+    entries::configure(&mut b, &[&a], &json!({}));
+    eventually!(SOON, "no subscription", b.rhio.get("/api/v1/status").await.json()["subscriptions"][0].is_null());
+
+    put(&a, "out", "scan", "scan").await;
+    await_problem(&a, "'scan' stays, because node 'b' does not store it: it does not subscribe").await;
+    delete(&a, "out", "scan").await;
+    eventually!(SOON, "no problem", problems(&a).await == "[]");
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_key_that_is_taken_at_the_hub_is_a_problem_until_its_object_is_renamed() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("0s")).await;
+    a.rhio.allow_event("move-blocked");
+    b.rhio.allow_event("object-key-taken");
+    put(&b, "inbox", "scan", "the hub's own").await;
+    put(&a, "out", "scan", "scan").await;
+    start(&mut a, &mut b).await;
+    let block = "'scan' stays, because node 'b' does not store it: it reports object-key-taken";
+    await_problem(&a, block).await;
+    tokio::join!(a.rhio.restart(), b.rhio.restart());
+    await_problem(&a, block).await;
+
+    fs::rename(b.folder().join("inbox/scan"), b.folder().join("inbox/own")).unwrap();
+    b.rhio.cli_ok(&["resync", "inbox"]).await;
+    wait_until_gone(&a, "out", "scan").await;
+    eventually!(SOON, "no problem", problems(&a).await == "[]");
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_hub_without_its_bucket_is_a_problem_until_that_exists() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("0s")).await;
+    a.rhio.allow_event("move-blocked");
+    b.rhio.allow_event("bucket-missing");
+    subscribe(&mut b, &a, &json!({"local_bucket": "later"}));
+    put(&a, "out", "scan", "scan").await;
+    a.start().await;
+    b.rhio.spawn().unwrap();
+    await_problem(&a, "'scan' stays, because node 'b' does not store it: it reports bucket-missing").await;
+
+    b.create_bucket("later").await;
+    wait_until_gone(&a, "out", "scan").await;
+    eventually!(SOON, "no problem", problems(&a).await == "[]");
+    finish(a, b).await;
 }
 
 #[tokio::test]
