@@ -62,7 +62,7 @@ pub async fn run(destination: &Destination, mirror: &MirrorState) -> ! {
             Ok(Some(ThirdNodeCopy { key, author })) => {
                 let author = cx.replication.short_name(&author);
                 let message = format!("the other site does not get the copies from node {author}, such as '{key}'");
-                let diagnostic = Diagnostic::new(ErrorCode::NotRepublished, message);
+                let diagnostic = Diagnostic::new(ErrorCode::ThirdNodeCopies, message);
                 if subscription.notices.record(NOTICE, &diagnostic) {
                     subscription.status.report_error(&diagnostic);
                 }

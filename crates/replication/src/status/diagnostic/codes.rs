@@ -358,7 +358,8 @@ error_codes! {
          that its 'nodes' lists this node's public key";
     PatternRefused: "pattern-refused" =>
         "A pattern selects a stream, bucket or node that it cannot replicate.",
-        "correct the entry or remove the cause, or leave it out with 'exclude' or a narrower pattern";
+        "correct the entry or remove the cause, or leave it out with a narrower pattern; a stream can also go \
+         into 'exclude'";
     StandbyIncomplete: "standby-incomplete" =>
         "A pattern with `consumers` selects a stream that this site lacks, or whose copy has other settings.",
         "`rhio status` names each stream with its remedy; if a move does not need one, add it to 'exclude'";
@@ -478,6 +479,10 @@ error_codes! {
         "A bucket with 'mirror' was wiped or restored from a backup. Its changes are held while it is refilled.",
         "keep the other site connected until the refill ends; to publish the bucket as it is, run \
          'rhio confirm-deletes BUCKET' on this node";
+    ThirdNodeCopies: "bucket-has-third-node-copies" =>
+        "A bucket with 'mirror' holds copies from a third node, which the other site does not get.",
+        "move those copies to another bucket, or subscribe without 'mirror'; if their author is lost for good, remove it \
+         from this node's peers, and the copies become this site's objects";
     NotificationsMissing: "s3-events-missing" =>
         "A listing found changes that no bucket notification reported. Such changes replicate late.",
         "check that the S3 server is connected to NATS, and sends this bucket's put and delete events to the subject \

@@ -70,7 +70,7 @@ async fn a_hub_with_a_standby_keeps_collecting_and_claims_no_copy() {
     let origin = metadata(&a, ARCHIVE, "edge-1/scan").await;
 
     // Now the pattern gets the bucket.
-    a.rhio.allow_event("not-republished");
+    a.rhio.allow_event("bucket-has-third-node-copies");
     entries::configure(&mut a, &[&b, &edge], &hub_sections(&b, false));
     a.rhio.reload();
     has_problem(&a, "does not get the copies from node edge-1").await;
