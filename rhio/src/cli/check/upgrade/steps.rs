@@ -75,6 +75,12 @@ pub(super) const STEPS: &[Step] = &[
         affects: |node| node.published(|entry| entry.moves.is_some()),
     },
     Step {
+        name: "move_tables",
+        change: "a hub holds a _SUCCESS while its folder has moved parts of an earlier run",
+        remedy: "if jobs add parts to such folders, set 'commit_markers: []' on the hub's subscription",
+        affects: |node| node.published(|entry| entry.moves.is_some()),
+    },
+    Step {
         name: "move_reserve",
         change: "'move' keeps a reserve of up to 128 MiB in blobs_dir",
         remedy: "leave room for it",
@@ -216,8 +222,8 @@ mod tests {
         let moving = "publish: { s3_buckets: [{ bucket: out, move: { nodes: [hub] } }] }";
         assert_eq!(steps(&[SERVER]), [""; 0]);
         assert_eq!(steps(&[SERVER, plain]), ["wait"]);
-        assert_eq!(steps(&[SERVER, moving]), ["wait", "move_hub", "move_reserve", "move_probe"]);
-        assert_eq!(steps(&[FOLDER, moving]), ["wait", "open_files", "move_hub", "move_reserve"]);
+        assert_eq!(steps(&[SERVER, moving]), ["wait", "move_hub", "move_tables", "move_reserve", "move_probe"]);
+        assert_eq!(steps(&[FOLDER, moving]), ["wait", "open_files", "move_hub", "move_tables", "move_reserve"]);
     }
 
     #[test]
