@@ -252,13 +252,14 @@ async fn a_marker_waits_for_the_operator_while_it_would_stand_over_moved_parts()
     eventually!(SOON, "the second marker", marker_arrivals(&events) == 2);
     assert_eq!(folder(&b, "j/").await, [SUCCESS, "j/new"]);
 
-    // The jobs only add parts.
+    // The jobs only add parts. A moved marker is then kept like any other object.
+    wait_until_gone(&a, "out", SUCCESS).await;
     b.rhio.terminate().await;
     subscribe(&mut b, &a, Some(json!([])));
     b.start().await;
     overwrite(&a, &[], &["j/added"]).await;
     events.wait_for("j/added").await;
     eventually!(SOON, "the third marker", marker_arrivals(&events) == 3);
-    assert_eq!(folder(&b, "j/").await, [SUCCESS, "j/added", "j/new"]);
+    assert_eq!(folder(&b, "j/").await, [SUCCESS, "j/_SUCCESS.~af1349b9f5f9a1a6~", "j/added", "j/new"]);
     finish(a, b).await;
 }
