@@ -65,6 +65,9 @@ pub(crate) struct NoLeader;
 /// A compare-and-set failed. The second code means that a competing write is still in flight.
 const WRONG_LAST_SEQUENCE: [u64; 2] =
     [ErrorCode::STREAM_WRONG_LAST_SEQUENCE.0, ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT.0];
+const DISK_FULL: &str = "no space left";
+/// The code of a failed purge, among others.
+const STREAM_GENERAL_ERROR: ErrorCode = ErrorCode(10051);
 /// The stream does not have `allow_batched`.
 const BATCHES_DISABLED: u64 = 10205;
 /// The batch's reply subject is not understood, or the server has too many batches.
@@ -76,7 +79,7 @@ pub(crate) const DUPLICATE_IN_FLIGHT: u64 = 10158;
 
 impl ServerFault {
     /// Classifies a JetStream error by its code. The description matters only for "store failed", which is one code for
-    /// all limits.
+    /// all limits, and for the general error.
     pub fn from_api_error(code: u64, text: &str) -> Self {
         match ErrorCode(code) {
             ErrorCode::STREAM_NOT_FOUND => Self::Missing,
@@ -90,6 +93,7 @@ impl ServerFault {
             ErrorCode::STREAM_SUBJECT_OVERLAP => Self::InvalidSetting(Setting::Subjects),
             ErrorCode::STREAM_TOO_MANY_REQUESTS => Self::IngestQueueFull,
             ErrorCode::STREAM_STORE_FAILED => limit(text).map_or(Self::Rejected(code), Self::Full),
+            STREAM_GENERAL_ERROR if text.contains(DISK_FULL) => Self::Full(Limit::Storage),
             ErrorCode::ACCOUNT_RESOURCES_EXCEEDED
             | ErrorCode::INSUFFICIENT_RESOURCES
             | ErrorCode::STORAGE_RESOURCES_EXCEEDED
@@ -141,7 +145,7 @@ fn limit(text: &str) -> Option<Limit> {
         ("maximum messages", Limit::Messages),
         ("maximum bytes", Limit::Bytes),
         ("insufficient", Limit::Storage),
-        ("no space left", Limit::Storage),
+        (DISK_FULL, Limit::Storage),
     ];
     limits.into_iter().find(|(known, _)| text.contains(known)).map(|(_, limit)| limit)
 }

@@ -18,13 +18,13 @@ use rhio_core::headers;
 use rhio_core::id::PublicKey;
 use rhio_core::settings::nats;
 use rhio_core::subject::Filter;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::error::StateError;
 use super::subject::{StatePattern, StateSubject};
 use crate::client::Client;
-use crate::fault::ServerFault;
+use crate::fault::{Limit, ServerFault};
 use crate::jetstream::creation::storage_type;
 use crate::jetstream::types::{DiscardPolicy, ErrorCode, StreamConfig, StreamMessage, unix_nanos};
 use crate::jetstream::{self, Appender, Detail, Error, JetStream, Stream};
@@ -39,6 +39,9 @@ const WRITE_IN_FLIGHT: ServerFault = ServerFault::Rejected(ErrorCode::STREAM_WRO
 /// How long that write is awaited before it counts as a conflict.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// No message has this subject, so purging it changes nothing.
+const UNUSED_SUBJECT: &str = "$RHIO.unused";
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a stream that another process is creating may be reported as missing, and how often that is checked.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 const CREATION_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -219,7 +222,10 @@ impl StateStream {
 
     /// Appends a message unconditionally.
     pub async fn put(&self, subject: String, payload: Bytes) -> Result<(), StateError> {
-        self.appender.append(subject, &[], payload, || {}).await.map(drop).map_err(|error| self.failed(error))
+        match self.appender.append(subject, &[], payload, || {}).await {
+            Ok(_) => Ok(()),
+            Err(error) => Err(Box::pin(self.write_failed(error)).await),
+        }
     }
 
     /// Appends a message unconditionally, then purges the subject's earlier ones.
@@ -257,7 +263,8 @@ impl StateStream {
             match self.appender.append(subject.to_owned(), headers, payload.clone(), &on_sent).await {
                 Err(error) if error.fault() == WRITE_IN_FLIGHT && Instant::now() < deadline => {}
                 Err(error) if error.fault().is_wrong_last_sequence() => return Err(self.conflict()),
-                stored => return stored.map_err(|error| self.failed(error)),
+                Err(error) => return Err(Box::pin(self.write_failed(error)).await),
+                Ok(seq) => return Ok(seq),
             }
             sleep(RETRY_INTERVAL).await;
         }
@@ -290,6 +297,17 @@ impl StateStream {
 
     pub fn unencodable(&self, error: serde_json::Error) -> StateError {
         self.failed(error.into())
+    }
+
+    /// Once its disk has failed a write, NATS responds to no append until it restarts. Only a purge returns the cause.
+    async fn write_failed(&self, error: jetstream::Error) -> StateError {
+        if error.fault() == ServerFault::NoResponse
+            && let Ok(Err(cause)) = timeout(PROBE_TIMEOUT, self.stream.purge(UNUSED_SUBJECT, None)).await
+            && cause.fault() == ServerFault::Full(Limit::Storage)
+        {
+            return self.failed(cause);
+        }
+        self.failed(error)
     }
 
     fn failed(&self, source: jetstream::Error) -> StateError {
