@@ -57,8 +57,6 @@ pub enum Excuse {
     DeleteRepeatedAfterStateLoss,
     /// Such a subscriber keeps an object that the author has deleted.
     DeleteMissedAfterStateLoss,
-    /// An author that has lost its state omits an object, and cannot be asked before the delete.
-    UnconfirmedDelete,
 }
 
 /// How often each excuse was used.

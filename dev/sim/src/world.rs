@@ -112,10 +112,7 @@ impl World {
             clients: Clients::default(),
             net: Network::default(),
             history: History::new(&config),
-            objects: ObjectHistory::new(
-                authors,
-                config.buckets.as_ref().is_some_and(|buckets| buckets.left_out > 0 || buckets.mean_hide > 0),
-            ),
+            objects: ObjectHistory::new(authors),
             next_content: 0,
             trace: traced.then(Vec::new),
             config,

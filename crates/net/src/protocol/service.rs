@@ -23,7 +23,7 @@ pub const BUCKET_STAMP: &str = "bucket-stamp";
 /// The node's wall clock.
 pub const CLOCK: &str = "clock";
 /// A subscriber that cannot reach the author queries a replica whether an object that the author's rebuilt
-/// catalog lacks was deleted. The replica relays the query, or responds from its own bucket.
+/// catalog lacks was deleted. The replica relays the query.
 pub const CONFIRM_DELETE: &str = "object-confirm-delete";
 /// Applications have deleted copies in a bucket with `mirror`.
 pub const COPIES_DELETED: &str = "object-copies-deleted";

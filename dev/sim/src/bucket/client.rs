@@ -84,10 +84,10 @@ pub async fn head(cx: &Cx, key: &ObjectKey) -> Result<Option<Object>, Failed> {
     request(cx, move |w| w.sites[site].bucket.get(&key).cloned()).await
 }
 
-/// Whether the peer has an object of its own under a key. A bucket that looks empty proves nothing.
-pub async fn exists(cx: &Cx, conn: &Connection, key: &ObjectKey) -> Result<bool, Failed> {
+/// Whether the author has an object of its own under a key. A bucket that looks empty proves nothing. If the peer is a
+/// replica, it relays the query.
+pub async fn exists(cx: &Cx, conn: &Connection, author: NodeId, key: &ObjectKey) -> Result<bool, Failed> {
     conn.check().map_err(|_| Failed::Lost)?;
-    let author = conn.peer;
     let head = |key: ObjectKey| {
         request(cx, move |w| w.sites[author].bucket.get(&key).is_some_and(|object| object.origin.is_none()))
     };

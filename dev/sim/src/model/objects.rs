@@ -49,12 +49,6 @@ pub struct ObjectHistory {
     /// Keys whose entries a subscriber's state stream has lost, with the versions that it has listed since. A key leaves
     /// once one of those is written.
     doubted: BTreeMap<(NodeId, ObjectKey), BTreeSet<Version>>,
-    /// Whether an author's listings may omit objects.
-    has_lossy_listings: bool,
-    /// Keys that an author with such listings has lost from its state stream.
-    forgotten_by_author: BTreeSet<(NodeId, ObjectKey)>,
-    /// Keys that a node deleted on a forwarded catalog's omission, with no author to confirm it.
-    pub unconfirmed: BTreeSet<(NodeId, ObjectKey)>,
     /// How often the journal of each subscriber and author was written.
     pub journal_versions: BTreeMap<(NodeId, NodeId), u64>,
     /// What apps removed or replaced at a node, of their own and of what rhio wrote.
@@ -69,8 +63,8 @@ pub struct ObjectHistory {
 
 impl ObjectHistory {
     /// Nothing has happened.
-    pub fn new(authors: BTreeMap<PublicKey, NodeId>, has_lossy_listings: bool) -> Self {
-        Self { authors, has_lossy_listings, ..Self::default() }
+    pub fn new(authors: BTreeMap<PublicKey, NodeId>) -> Self {
+        Self { authors, ..Self::default() }
     }
 
     fn fail(&mut self, invariant: Invariant, detail: String) {
@@ -170,12 +164,9 @@ impl ObjectHistory {
 
     /// A node's state stream forgot entries that it had acted upon.
     pub fn forgotten(&mut self, site: NodeId, author: PublicKey, entries: &[CatalogEntry]) {
-        if self.authors.get(&author) == Some(&site) {
-            let keys = entries.iter().filter_map(CatalogEntry::key).filter(|_| self.has_lossy_listings);
-            self.forgotten_by_author.extend(keys.map(|key| (site, key.clone())));
-            return;
+        if self.authors.get(&author) != Some(&site) {
+            entries.iter().filter_map(CatalogEntry::key).for_each(|key| self.doubt((site, key.clone())));
         }
-        entries.iter().filter_map(CatalogEntry::key).for_each(|key| self.doubt((site, key.clone())));
     }
 
     /// rhio wrote an object.
@@ -237,14 +228,10 @@ impl ObjectHistory {
         let made = line.and_then(|line| line.versions.iter().find(|(made, _)| *made == object.version));
         let is_deleted = made.is_some_and(|(_, made)| made.ended);
         let has_earlier_delete = line.is_some_and(|line| line.versions.iter().any(|(_, made)| made.ended));
-        // In both cases, the object must still come back.
-        let is_unconfirmed = self.unconfirmed.remove(&(site, key.clone()));
-        let excuse = if is_unconfirmed && self.forgotten_by_author.contains(&(of, key.clone())) {
-            Some(Excuse::UnconfirmedDelete)
-        } else {
-            // A copy of the catalog that lost its end may end with a delete, until the subscriber reaches the author again.
-            (has_earlier_delete && self.has_lost_entries(site, key)).then_some(Excuse::DeleteRepeatedAfterStateLoss)
-        };
+        // A copy of the catalog that lost its end may end with a delete, until the subscriber reaches the author again.
+        // The object must still come back.
+        let is_repeated = has_earlier_delete && self.has_lost_entries(site, key);
+        let excuse = is_repeated.then_some(Excuse::DeleteRepeatedAfterStateLoss);
         if !is_deleted && !self.excuses.accept(excuse) {
             self.fail(Invariant::NoFalseDelete, format!("{at} removes {key}, which its author did not delete"));
         }

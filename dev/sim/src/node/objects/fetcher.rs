@@ -12,6 +12,7 @@ use rhio_objects_proto::writer::bucket::{
 };
 
 use super::journal::Journal;
+use crate::base::NodeId;
 use crate::broken::Broken;
 use crate::bucket::client::{self, Failed};
 use crate::exec::Cx;
@@ -24,6 +25,7 @@ pub struct Fetcher {
     pub cx: Cx,
     pub conn: Connection,
     pub author: PublicKey,
+    pub author_node: NodeId,
     pub broken: Option<Broken>,
     pub journal: Rc<Journal>,
 }
@@ -59,11 +61,7 @@ impl Fetcher {
 
     /// Has the author confirm a delete that its epoch only implies.
     pub async fn confirm_omitted(&self, key: &ObjectKey) -> Result<(), Failed> {
-        if self.is_held() {
-            self.cx.with(|w| w.objects.unconfirmed.insert((self.cx.node, key.clone())));
-            return Ok(());
-        }
-        if client::exists(&self.cx, &self.conn, key).await? { Err(Failed::Conflict) } else { Ok(()) }
+        if client::exists(&self.cx, &self.conn, self.author_node, key).await? { Err(Failed::Conflict) } else { Ok(()) }
     }
 
     /// Does a task. `here` is the key of another object of ours that has the same content.

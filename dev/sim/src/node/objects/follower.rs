@@ -117,7 +117,7 @@ async fn session(
             return Err(closed.into());
         }
     };
-    let fetcher = Fetcher { cx: cx.clone(), conn: conn.clone(), author: key, broken, journal };
+    let fetcher = Fetcher { cx: cx.clone(), conn: conn.clone(), author: key, author_node: author, broken, journal };
     let mut run = FollowRun {
         cx: cx.clone(),
         nats: nats.clone(),
