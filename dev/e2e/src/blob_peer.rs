@@ -303,7 +303,7 @@ impl Author {
         let then = if self.honest.load(Ordering::SeqCst) { Then::End } else { manner(range, &mut response) };
         if !self.has_own_chunks {
             let raw_chunk = |bytes: &[u8]| [&chunks::header(bytes.len(), 0), bytes].concat();
-            response = response.chunks(chunks::MAX_LEN).flat_map(raw_chunk).collect();
+            response = response.chunks(chunks::MAX_LEN).map(raw_chunk).collect::<Vec<_>>().concat();
         }
         if send.write_all(&response).await.is_err() {
             return;

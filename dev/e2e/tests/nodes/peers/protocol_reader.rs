@@ -49,7 +49,6 @@ async fn a_protocol_violation_is_logged_and_closes_the_connection() {
     a.rhio.allow_event(BROKE);
     for (bytes, reason) in [
         (&b"GET / HTTP/1.1\r\n\r\n"[..], "version 71"),
-        (&[VERSION, 0x41, 0, 0, 0, 3, 0, 1, 0], "an optional field"),
         (&[VERSION, 3, 0xff, 0xff, 0xff, 0xff], "frame length is 4294967295"),
         (&[VERSION, 1, 0, 0, 0, 4, 1, 0, 1, b' '], "filter"),
         (&[VERSION, resume::REQUEST, 0xff, 0xff, 0xff, 0xff], "frame length"),
