@@ -119,8 +119,10 @@ fn markdown_links_resolve() {
 fn pages_named_in_source_exist() {
     let (files, readme) = (text_files(&root()), root().join("README.md"));
     let mut all = Vec::new();
-    // This file names pages that do not exist, as test input.
-    for (path, text) in files.iter().filter(|(path, _)| !path.ends_with("layout/links.rs")) {
+    // This file names pages that do not exist, as test input. A released chart names those of its release.
+    let is_current =
+        |path: &Path| !path.ends_with("layout/links.rs") && !path.starts_with(root().join("charts/rhio/ci/released"));
+    for (path, text) in files.iter().filter(|(path, _)| is_current(path)) {
         all.extend(named_pages(text).into_iter().map(|page| (&**path, &*readme, page.to_owned())));
     }
     assert!(all.len() > 10, "only {} paths were found", all.len());
