@@ -8,9 +8,9 @@ use std::time::SystemTime;
 use common::admin::{api, holds, info, send};
 use common::buckets::{keys, put, wait_for_object};
 use common::entries::{self, finding, findings};
-use common::{finish, start};
+use common::{SOON, finish, start};
 use serde_json::{Value, json};
-use testkit::Cluster;
+use testkit::{Cluster, LogEvent, eventually};
 
 use crate::compat::versions::{Version, link, site_of_0_6};
 
@@ -39,6 +39,7 @@ async fn running_sites() -> (Cluster, Cluster) {
     put(&a, "tables", "t/_SUCCESS", "done").await;
     holds(&b, 0..3).await;
     wait_for_object(&b, "tables", "t/_SUCCESS", b"done").await;
+    eventually!(SOON, "the first segment of the restore journal", !keys(&b, "docs").await.is_empty());
     (a, b)
 }
 
@@ -103,6 +104,7 @@ async fn beside_a_running_daemon_it_names_the_steps_until_the_upgrade() {
         assert_eq!(steps(&findings(site).await), [""; 0]);
     }
     // The step for a shared hub.
+    b.rhio.allow_event(LogEvent::code("stream-failed").text("stream not found"));
     common::delete_stream(&b, "S").await;
     holds(&b, 0..4).await;
     let origin = info(&b, "S").await["config"]["mirror"]["external"]["api"].to_string();
