@@ -20,8 +20,10 @@ fn flip(data: &[u8], offset: usize) -> Manner {
     let near: Vec<u8> = data[offset..offset + 32].to_vec();
     Box::new(move |range, response| {
         if range.contains(&(offset as u64)) {
-            let at = response.windows(near.len()).position(|window| window == near).expect("the content");
-            response[at] ^= 1;
+            // Hashes only move it further back. Searching a whole part can outlast the stall timeout on a busy machine.
+            let rest = &mut response[offset - range.start as usize..];
+            let at = rest.windows(near.len()).position(|window| window == near).expect("the content");
+            rest[at] ^= 1;
         }
         Then::End
     })
