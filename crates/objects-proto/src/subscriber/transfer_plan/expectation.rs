@@ -4,8 +4,10 @@
 
 use rhio_core::object::ObjectKey;
 
-use super::state::{Change, ChangeKind, Object};
-use super::{Admission, TransferPlan};
+use super::delete_guard::DeleteGuard;
+use super::object::{Admission, Change, ChangeKind, Object};
+use super::objects::Objects;
+use super::selection::Selection;
 use crate::ObjectVersion;
 
 /// A task fails once or twice in normal operation, when the author replaces or deletes the object during the transfer.
@@ -42,8 +44,17 @@ fn is_stuck(change: &Change) -> bool {
     change.conflict || change.refused.is_some() || change.failures > MAX_TRANSIENT_FAILURES
 }
 
-impl TransferPlan {
-    fn expectation_of(&self, object: &Object, cut: u64) -> Expectation {
+/// A view of the keys at one cut.
+pub struct Comparison<'a> {
+    pub objects: &'a Objects,
+    pub selection: &'a Selection,
+    pub delete_guard: &'a DeleteGuard,
+    pub stored_objects: usize,
+    pub cut: u64,
+}
+
+impl Comparison<'_> {
+    fn expectation_of(&self, object: &Object) -> Expectation {
         let Some(change) = object.change() else {
             return match object.in_flight() {
                 Some(_) => Expectation::InFlight,
@@ -51,19 +62,21 @@ impl TransferPlan {
             };
         };
         match &change.kind {
-            ChangeKind::Delete if is_stuck(change) || self.deletes_held().is_some() => Expectation::Deleted,
+            ChangeKind::Delete if is_stuck(change) || self.delete_guard.held(self.stored_objects).is_some() => {
+                Expectation::Deleted
+            }
             ChangeKind::Put(_) if change.admission != Admission::Granted => Expectation::Excluded,
             ChangeKind::Put(version) if is_stuck(change) => Expectation::Present(version.clone()),
-            ChangeKind::Put(_) if change.entry < cut => Expectation::Behind,
-            ChangeKind::Unread(..) if change.entry < cut => Expectation::Unreadable,
+            ChangeKind::Put(_) if change.entry < self.cut => Expectation::Behind,
+            ChangeKind::Unread(..) if change.entry < self.cut => Expectation::Unreadable,
             ChangeKind::Put(_) | ChangeKind::Unread(..) | ChangeKind::Delete => Expectation::InFlight,
         }
     }
 
-    pub fn expectation(&self, key: &ObjectKey, cut: u64) -> Expectation {
-        match self.objects.view(key) {
-            Some(row) => self.expectation_of(&row.value, cut),
-            None if self.selection.remote.contains(key) => Expectation::Excluded,
+    pub fn expectation(&self, key: &ObjectKey) -> Expectation {
+        match self.objects.rows().view(key) {
+            Some(row) => self.expectation_of(&row.value),
+            None if self.selection.remote().contains(key) => Expectation::Excluded,
             None => Expectation::Absent,
         }
     }
@@ -74,27 +87,21 @@ impl TransferPlan {
         &self,
         after: Option<&ObjectKey>,
         max: usize,
-        cut: u64,
     ) -> (Vec<(ObjectKey, Expectation)>, Option<ObjectKey>) {
-        let mut rest = self.objects.scan_after(after);
+        let mut rest = self.objects.rows().scan_after(after);
         let page = rest.by_ref().take(max.max(1));
-        let page: Vec<_> = page.map(|row| (row.key.clone(), self.expectation_of(&row.value, cut))).collect();
+        let page: Vec<_> = page.map(|row| (row.key.clone(), self.expectation_of(&row.value))).collect();
         let last = rest.next().and(page.last()).map(|(key, _)| key.clone());
         (page, last)
     }
 
-    /// The numbers of selected and of unselected keys.
-    pub fn key_counts(&self) -> (u64, u64) {
-        (self.objects.len() as u64, self.selection.remote.len() as u64)
-    }
-
     /// The puts before the cut that are still expected to arrive. It visits every key with work.
-    pub fn outstanding(&self, cut: u64) -> Outstanding {
+    pub fn outstanding(&self) -> Outstanding {
         let mut outstanding = Outstanding::default();
-        for row in self.busy.iter().filter_map(|slot| self.objects.view_slot(slot)) {
+        for row in self.objects.busy().iter().filter_map(|slot| self.objects.rows().view_slot(slot)) {
             let object = &row.value;
             if let Some(change) = object.change()
-                && self.expectation_of(object, cut) == Expectation::Behind
+                && self.expectation_of(object) == Expectation::Behind
             {
                 outstanding.objects += 1;
                 outstanding.is_transferring |= object.in_flight().is_some() && !change.is_parked();

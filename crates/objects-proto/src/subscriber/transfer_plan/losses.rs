@@ -9,13 +9,10 @@
 use rhio_core::object::ObjectKey;
 use rhio_core::ranges::Ranges;
 
-use super::TransferPlan;
-use crate::index::KeyCursor;
-
 /// Part of the checkpoint's format, like [`group`].
 const GROUPS: u16 = 1 << 14;
 
-fn group(key: &ObjectKey) -> u64 {
+pub fn group(key: &ObjectKey) -> u64 {
     let [first, second, ..] = *blake3::hash(key.as_str().as_bytes()).as_bytes();
     (u16::from_be_bytes([first, second]) % GROUPS).into()
 }
@@ -56,6 +53,16 @@ impl Losses {
         *self = Self { older: recent.clone(), recent, in_flight: Ranges::default(), count: self.count };
     }
 
+    /// Takes a checkpoint's groups.
+    pub fn restore(&mut self, groups: &Ranges) {
+        self.older = self.older.union(groups);
+    }
+
+    /// The groups with a lost copy that an older epoch's checkpoint may have as stored.
+    pub fn older(&self) -> &Ranges {
+        &self.older
+    }
+
     pub fn count(&self) -> u64 {
         self.count
     }
@@ -69,31 +76,23 @@ impl Losses {
     }
 }
 
-impl TransferPlan {
-    /// The groups that a checkpoint has to record. None once every key is repeated or omitted.
-    pub(crate) fn lost_groups(&self) -> Ranges {
-        if self.complete.is_some() && self.hidden.is_empty() { Ranges::default() } else { self.losses.older.clone() }
-    }
+#[cfg(test)]
+mod tests {
+    use super::super::fixtures::key;
+    use super::*;
 
-    /// Takes a checkpoint's groups.
-    pub(crate) fn restore_losses(&mut self, groups: &Ranges) {
-        self.losses.older = self.losses.older.union(groups);
-        self.distrust_lost();
-    }
-
-    /// Marks the unrepeated copies of the lost groups as uncertain.
-    pub(super) fn distrust_lost(&mut self) {
-        let groups = self.lost_groups();
-        // The first epoch has no older rows. Nor has a plan that is yet to take over its saved index.
-        if groups.is_empty() || self.epoch == 0 {
-            return;
+    #[test]
+    fn the_next_epoch_names_a_loss_that_no_acknowledged_checkpoint_has() {
+        for is_acknowledged in [false, true] {
+            let mut losses = Losses::default();
+            losses.add(&key("a"), true);
+            assert!(losses.older().is_empty());
+            losses.begin_checkpoint();
+            if is_acknowledged {
+                losses.end_checkpoint();
+            }
+            losses.begin_epoch();
+            assert_eq!(losses.older().contains(group(&key("a"))), !is_acknowledged);
         }
-        let current = self.epoch;
-        let is_lost = |key: &ObjectKey, epoch: u32| epoch != current && groups.contains(group(key));
-        let mut cursor = KeyCursor::default();
-        while let Some(slots) = self.objects.select(&mut cursor, |row| is_lost(&row.key, row.value.epoch)) {
-            slots.into_iter().for_each(|slot| self.mark_uncertain(slot, None));
-        }
-        self.selection.distrust(is_lost);
     }
 }

@@ -23,10 +23,6 @@ pub(super) struct Nesting {
 }
 
 impl Nesting {
-    pub fn new(index: &Index) -> Self {
-        Self::restore(index, [0, 0])
-    }
-
     pub fn restore(index: &Index, state: [usize; 2]) -> Self {
         let [folders, kept] = state;
         Self {
@@ -85,7 +81,7 @@ mod tests {
     fn only_ancestors_and_descendants_count_as_nested() {
         let key = |name: &str| ObjectKey::new(name).unwrap();
         let known = ["a/b/c", "file", "mark/"].map(key);
-        let mut nesting = Nesting::new(&Index::default());
+        let mut nesting = Nesting::restore(&Index::default(), [0, 0]);
         known.iter().for_each(|one| nesting.add(one));
         nesting.keep(&key("kept"));
         let may_collide = |name: &str| nesting.may_collide(&key(name), |one| known.contains(one));

@@ -1,12 +1,13 @@
 //! Tells a subscription that keeps deleted objects what a folder's `_SUCCESS` must not stand over.
 
 use rhio_core::object::ObjectKey;
-use rhio_core::object::deletes::Deletes;
 
-use super::TransferPlan;
-use super::state::{Change, ChangeKind, Object};
+use super::catalog::CatalogState;
+use super::kept::KeptObjects;
+use super::object::{Change, ChangeKind, Object};
+use super::objects::Objects;
 use crate::markers;
-use crate::markers::COMPLETION;
+use crate::markers::{COMPLETION, CommitMarkers};
 
 /// A `_SUCCESS` that no longer describes its folder, and whose copy may have been kept.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -24,29 +25,38 @@ fn new_content(object: &Object) -> Option<&Change> {
     object.counted().is_none_or(|stored| stored.hash() != wanted.hash()).then_some(change)
 }
 
-impl TransferPlan {
-    /// The folder that this key completes, if that folder can have copies which the author has deleted.
-    pub fn completed_folder<'a>(&self, key: &'a ObjectKey) -> Option<&'a str> {
-        let is_completion = self.deletes == Deletes::Keep && self.order.markers.is_completion(key.as_str());
-        is_completion.then(|| markers::split(key.as_str()).0)
+/// A view of the folders of a subscription that keeps deleted objects.
+pub struct ReplacedParts<'a> {
+    pub objects: &'a Objects,
+    pub catalog: &'a CatalogState,
+    pub kept: &'a KeptObjects,
+    pub markers: &'a CommitMarkers,
+}
+
+impl ReplacedParts<'_> {
+    /// The folder that this key completes.
+    pub fn completed_folder<'k>(&self, key: &'k ObjectKey) -> Option<&'k str> {
+        self.markers.is_completion(key.as_str()).then(|| markers::split(key.as_str()).0)
     }
 
-    /// The keys that markers above this one would have, if deleted objects are kept.
+    /// The keys that markers above this one would have.
     fn markers_above(&self, key: &ObjectKey) -> impl Iterator<Item = ObjectKey> {
         markers::folders(key.as_str())
-            .take_while(|_| self.deletes == Deletes::Keep)
             .filter_map(|folder| ObjectKey::new(format!("{folder}{COMPLETION}")).ok())
-            .filter(move |marker| marker != key && self.is_marker(marker))
+            .filter(move |marker| marker != key && self.markers.contains(marker.as_str()))
     }
 
     /// Whether a put has to wait for a new epoch to list a stored marker above it. An epoch's first scan withdraws none.
     pub fn awaits_marker(&self, key: &ObjectKey) -> bool {
         let is_unlisted = |marker: ObjectKey| {
-            self.objects.view(&marker).is_some_and(|row| row.value.epoch != self.epoch && row.value.counted().is_some())
+            self.objects
+                .rows()
+                .view(&marker)
+                .is_some_and(|row| row.value.epoch != self.catalog.epoch() && row.value.counted().is_some())
         };
-        self.epoch > 0
-            && self.complete.is_none()
-            && self.objects.view(key).is_some_and(|row| new_content(&row.value).is_some())
+        self.catalog.epoch() > 0
+            && !self.catalog.is_complete()
+            && self.objects.rows().view(key).is_some_and(|row| new_content(&row.value).is_some())
             && self.markers_above(key).any(is_unlisted)
     }
 
@@ -55,7 +65,7 @@ impl TransferPlan {
         let Some((_, part)) = self.objects.slot(key).and_then(|slot| self.objects.get(slot)) else { return Vec::new() };
         let Some(put) = part.change().filter(|change| change.is_put()) else { return Vec::new() };
         let withdrawn = |key: ObjectKey| {
-            let was_deleted = !self.renames.keeps_nothing() && self.renames.kept(&key).is_some();
+            let was_deleted = !self.kept.is_empty() && self.kept.content(&key).is_some();
             let marker = self.objects.slot(&key).and_then(|slot| self.objects.get(slot)).map(|(_, marker)| marker);
             let stored = marker.and_then(Object::counted);
             let Some(next) = marker.and_then(Object::change) else {
@@ -68,20 +78,5 @@ impl TransferPlan {
             is_withdrawn.then_some(WithdrawnMarker { key, successor: Some(next.entry) })
         };
         self.markers_above(key).filter_map(withdrawn).collect()
-    }
-
-    /// Whether the author has an object in this directory, or below it.
-    pub fn lists_below(&self, directory: &str) -> bool {
-        let start = ObjectKey::new(directory).ok();
-        self.objects.scan_after(start.as_ref()).next().is_some_and(|row| row.key.as_str().starts_with(directory))
-    }
-
-    /// Whether the author has an object with this key, or cannot tell.
-    pub fn may_list(&self, key: &ObjectKey) -> bool {
-        let is_current = |epoch| epoch == self.epoch;
-        let selected = self.objects.view(key).is_some_and(|row| {
-            is_current(row.value.epoch) && (row.value.change().is_some() || row.value.counted().is_some())
-        });
-        selected || self.selection.remote.contains(key) || self.is_hidden(key)
     }
 }

@@ -1,4 +1,4 @@
-//! The keys of a partial replica that it lists and does not replicate.
+//! Which keys a plan replicates, and the keys that a partial replica only lists.
 //!
 //! A plan's selection never changes. Entries about unselected keys are settled on receipt, so the checkpoint also records the
 //! selection, and the unselected entries whose objects are stored. A replay under another selection converts it.
@@ -13,15 +13,17 @@ use bytes::Bytes;
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::progress::Progress;
 use rhio_core::log::catalog::{CatalogEntry, Unread};
-use rhio_core::object::ObjectKey;
 use rhio_core::object::deletes::Deletes;
+use rhio_core::object::{ObjectKey, is_side_file};
+use rhio_core::ranges::Ranges;
 use serde::{Deserialize, Serialize};
 
-use super::TransferPlan;
+use super::catalog::CatalogState;
 use super::losses::Losses;
-use super::state::{Certainty, Object, Usage, unknown_version};
+use super::object::{UNKNOWN_HASH, Usage, unknown_version};
+use super::objects::Objects;
 use crate::ObjectVersion;
-use crate::index::{Index, KeyCursor, ObjectTable, Row, repr, tables};
+use crate::index::{Index, KeyCursor, ObjectTable, Row, TableState, repr, tables};
 
 /// Above every entry's index. Part of the checkpoint's format.
 pub(in crate::subscriber) const OUTDATED: u64 = 1 << 62;
@@ -43,7 +45,7 @@ pub trait Selector: Debug + Send + Sync {
 
 /// An unselected key.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Remote {
+pub struct Remote {
     /// An error if the author cannot read it.
     #[serde(with = "repr")]
     pub listed: Result<ObjectVersion, Box<Unread>>,
@@ -88,45 +90,164 @@ impl Remote {
     }
 }
 
-#[derive(Debug)]
-pub(super) struct Selection {
-    pub selector: Option<Arc<dyn Selector>>,
-    pub encoded: Bytes,
-    pub remote: ObjectTable<Remote>,
-    /// The unselected entries whose objects are stored.
-    pub stored: Progress,
-    /// The totals of the copies whose version is known.
+/// What the checkpoint says, during a replay.
+#[derive(Debug, Default)]
+struct Restored {
+    /// The unselected entries whose objects were stored.
+    stored: Progress,
+    /// Its selector, if that is another one.
+    selector: Option<Arc<dyn Selector>>,
+}
+
+/// The settings that decide what the rows contain. Part of the format of a saved plan.
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    follows_deletes: bool,
+    prefix: String,
+    selector: Vec<u8>,
+    deletes_unselected: bool,
+}
+
+/// What a [`Selection`] keeps outside the index.
+pub struct SavedSelection {
+    pub rows: TableState,
+    pub stored: Ranges,
     pub usage: Usage,
-    /// The number of all copies.
     pub copies: usize,
-    /// During a replay: the checkpoint's `stored`, and its selector if that is another one.
-    restored: (Progress, Option<Arc<dyn Selector>>),
+}
+
+#[derive(Debug)]
+pub struct Selection {
+    deletes: Deletes,
+    /// Only keys that start with this are wanted.
+    prefix: String,
+    selector: Option<Arc<dyn Selector>>,
+    encoded: Bytes,
+    remote: ObjectTable<Remote>,
+    /// The unselected entries whose objects are stored.
+    stored: Progress,
+    /// The totals of the copies whose version is known.
+    usage: Usage,
+    /// The number of all copies.
+    copies: usize,
+    restored: Restored,
 }
 
 impl Selection {
-    pub fn new(index: &Index) -> Self {
+    pub fn new(index: &Index, deletes: Deletes) -> Self {
         Self {
+            deletes,
+            prefix: String::new(),
             selector: None,
             encoded: Bytes::new(),
             remote: ObjectTable::new(index, tables::UNSELECTED),
             stored: Progress::default(),
             usage: Usage::default(),
             copies: 0,
-            restored: Default::default(),
+            restored: Restored::default(),
         }
     }
 
-    pub fn selects(&self, key: &ObjectKey) -> bool {
+    /// An empty selection with the same settings, in another index.
+    pub fn with_index(self, index: &Index) -> Self {
+        Self { prefix: self.prefix, selector: self.selector, encoded: self.encoded, ..Self::new(index, self.deletes) }
+    }
+
+    pub fn set_prefix(&mut self, prefix: &str) {
+        prefix.clone_into(&mut self.prefix);
+    }
+
+    pub fn set_selector(&mut self, selector: Arc<dyn Selector>) {
+        self.encoded = selector.encode();
+        self.selector = Some(selector);
+    }
+
+    pub fn settings(&self) -> Settings {
+        Settings {
+            follows_deletes: self.deletes == Deletes::Follow,
+            prefix: self.prefix.clone(),
+            selector: self.encoded.to_vec(),
+            deletes_unselected: self.selector.as_ref().is_some_and(|selector| selector.deletes_unselected()),
+        }
+    }
+
+    pub fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
+    pub fn encoded(&self) -> &Bytes {
+        &self.encoded
+    }
+
+    pub fn remote(&self) -> &ObjectTable<Remote> {
+        &self.remote
+    }
+
+    pub fn stored(&self) -> &Progress {
+        &self.stored
+    }
+
+    pub fn usage(&self) -> Usage {
+        self.usage
+    }
+
+    pub fn trim(&mut self) {
+        self.remote.trim();
+    }
+
+    /// Authors of earlier releases publish side files. They are skipped like keys outside the prefix.
+    pub fn wants(&self, key: &ObjectKey) -> bool {
+        key.as_str().starts_with(&self.prefix) && !is_side_file(key.as_str())
+    }
+
+    fn selects(&self, key: &ObjectKey) -> bool {
         self.encoded.is_empty() || self.selector.as_ref().is_none_or(|selector| selector.selects(key.as_str()))
     }
 
+    pub fn keeps_deleted(&self) -> bool {
+        self.deletes == Deletes::Keep
+    }
+
+    /// Whether the author's delete of this key removes its copy.
+    pub fn removes(&self, key: &ObjectKey) -> bool {
+        self.deletes == Deletes::Follow && self.wants(key) && (self.selects(key) || self.removes_unselected())
+    }
+
+    /// Whether the author's deletes remove the copies of unselected keys.
+    fn removes_unselected(&self) -> bool {
+        self.deletes == Deletes::Follow && self.selector.as_ref().is_some_and(|own| own.deletes_unselected())
+    }
+
+    /// Takes a checkpoint's selection. Returns `false` if it cannot be read, so that its progress means nothing.
+    pub fn restore(&mut self, encoded: &[u8], stored: Progress) -> bool {
+        let is_same = *encoded == self.encoded;
+        let selector = self.selector.as_ref().filter(|_| !is_same).and_then(|own| own.decode(encoded));
+        let is_known = is_same || selector.is_some();
+        self.restored = if is_known { Restored { stored, selector } } else { Restored::default() };
+        is_known
+    }
+
+    /// Writes all rows to the index.
+    pub fn save(&mut self) -> SavedSelection {
+        let stored = self.stored.completed().clone();
+        SavedSelection { rows: self.remote.state(), stored, usage: self.usage, copies: self.copies }
+    }
+
+    /// Continues a replay at the end of a saved plan.
+    pub fn skip_to(&mut self, index: &Index, saved: SavedSelection) {
+        self.remote = ObjectTable::restore(index, tables::UNSELECTED, saved.rows);
+        self.stored = Progress::new(saved.stored, u64::MAX);
+        self.usage = saved.usage;
+        self.copies = saved.copies;
+    }
+
     pub fn end_replay(&mut self) {
-        self.restored = Default::default();
+        self.restored = Restored::default();
     }
 
     /// During a replay: whether it has copies that the checkpoint lacks.
     pub fn is_past_restored(&self) -> bool {
-        !self.stored.completed().minus(self.restored.0.completed()).is_empty()
+        !self.stored.completed().minus(self.restored.stored.completed()).is_empty()
     }
 
     /// Entry numbers start over.
@@ -175,7 +296,7 @@ impl Selection {
         self.remote.remove(slot);
     }
 
-    pub fn begin_check(&mut self) {
+    pub fn begin_resync(&mut self) {
         self.update_copies(|_, _| true, |copy| copy.is_seen = false);
     }
 
@@ -188,7 +309,7 @@ impl Selection {
     }
 
     /// Forgets the copies that the bucket does not have.
-    pub fn end_check(&mut self, epoch: u32, losses: &mut Losses) {
+    pub fn end_resync(&mut self, epoch: u32, losses: &mut Losses) {
         let is_lost = |remote: &Remote| remote.copy.as_ref().is_some_and(|copy| !copy.is_seen);
         let mut cursor = KeyCursor::default();
         while self.copies > 0
@@ -204,45 +325,32 @@ impl Selection {
         let mut same = self.remote.candidates(hash).take_while(|_| self.usage.objects > 0);
         same.find(|row| row.value.is_stored() && row.value.hash() == Some(*hash)).map(|row| self.remote.pin(row).0)
     }
-}
-
-impl TransferPlan {
-    pub(crate) fn encoded_selector(&self) -> &Bytes {
-        &self.selection.encoded
-    }
-
-    pub(crate) fn stored_unselected(&self) -> &Progress {
-        &self.selection.stored
-    }
-
-    /// Takes a checkpoint's selection. Returns `false` if it cannot be read, so that its progress means nothing.
-    pub(crate) fn restore_selection(&mut self, encoded: &[u8], stored: Progress) -> bool {
-        let is_same = *encoded == self.selection.encoded;
-        let previous = self.selection.selector.as_ref().filter(|_| !is_same).and_then(|own| own.decode(encoded));
-        let is_known = is_same || previous.is_some();
-        self.selection.restored = if is_known { (stored, previous) } else { Default::default() };
-        is_known
-    }
 
     /// Applies the selection to an entry. Returns whether that settles it.
-    pub(super) fn receive_selection(&mut self, index: u64, entry: &CatalogEntry) -> bool {
-        let (stored, previous) = &self.selection.restored;
-        if self.selection.encoded.is_empty() && previous.is_none() {
+    pub fn receive(
+        &mut self,
+        objects: &mut Objects,
+        catalog: &mut CatalogState,
+        index: u64,
+        entry: &CatalogEntry,
+    ) -> bool {
+        let Restored { stored, selector: previous } = &self.restored;
+        if self.encoded.is_empty() && previous.is_none() {
             return false;
         }
         let is_place = matches!(entry, CatalogEntry::Unread(unread) if unread.place().is_some());
         let Some(key) = entry.key().filter(|key| !is_place && self.wants(key)) else {
             return false;
         };
-        let is_selected = self.selection.selects(key);
+        let is_selected = self.selects(key);
         let was_selected = previous.as_ref().map_or(is_selected, |previous| previous.selects(key.as_str()));
         let was_stored = match was_selected {
-            true => self.was_settled(index),
-            false => self.may_have_settled(index) && stored.contains(index),
+            true => catalog.was_settled(index),
+            false => catalog.may_have_settled(index) && stored.contains(index),
         };
         // An entry that was pending under an earlier selection says nothing about what is stored.
-        let was_wanted = was_selected && self.restored_end > 0 && self.removes_unselected();
-        let is_left_out = was_selected && !was_stored && self.may_have_settled(index);
+        let was_wanted = was_selected && catalog.has_restored_entries() && self.removes_unselected();
+        let is_left_out = was_selected && !was_stored && catalog.may_have_settled(index);
         let recorded = match was_stored && matches!(entry, CatalogEntry::Put(_)) {
             true => Recorded::Stored,
             false if was_wanted || is_left_out || stored.contains(OUTDATED | index) => Recorded::Outdated,
@@ -250,64 +358,37 @@ impl TransferPlan {
         };
         if is_selected {
             if !was_selected {
-                self.reselect(index, entry, was_stored);
+                reselect(objects, catalog, index, entry, was_stored);
             }
             return false;
         }
         match entry {
-            CatalogEntry::Put(put) => {
-                let known = ObjectVersion::new(put);
-                self.list_remote(key, index, Ok(known), recorded);
-            }
-            CatalogEntry::Unread(unread) => self.list_remote(key, index, Err(Box::new(unread.clone())), recorded),
+            CatalogEntry::Put(put) => self.list(catalog, key, index, Ok(ObjectVersion::new(put)), recorded),
+            CatalogEntry::Unread(unread) => self.list(catalog, key, index, Err(Box::new(unread.clone())), recorded),
             CatalogEntry::Delete(_) | CatalogEntry::Complete => {
-                let slot = self.selection.remote.slot(key);
-                let was_settled = self.was_settled(index);
-                slot.into_iter().for_each(|slot| self.unlist(slot, was_settled));
-                // A copy may have moved to the plan, to be removed.
+                if let Some(slot) = self.remote.slot(key) {
+                    self.unlist(objects, slot, catalog.was_settled(index));
+                }
+                // A copy may have moved to the selected objects, to be removed.
                 return false;
             }
         }
-        self.progress.insert(index);
+        catalog.settle(index);
         true
     }
 
-    /// Whether the checkpoint has the entry as settled, or had no room for it.
-    fn may_have_settled(&self, index: u64) -> bool {
-        self.was_settled(index) || (self.replaying && (self.exact_end..self.restored_end).contains(&index))
-    }
-
-    /// The checkpoint has skipped an entry that is selected. A copy is checked again: nothing has maintained it.
-    fn reselect(&mut self, index: u64, entry: &CatalogEntry, was_stored: bool) {
-        if !matches!(entry, CatalogEntry::Delete(_)) {
-            self.progress.remove(index);
-        }
-        if let (CatalogEntry::Put(put), true) = (entry, was_stored) {
-            let known = ObjectVersion::new(put);
-            self.adopt(&put.key, known, self.epoch);
-        }
-    }
-
-    fn adopt(&mut self, key: &ObjectKey, known: ObjectVersion, epoch: u32) {
-        let slot = self.objects.slot(key).unwrap_or_else(|| {
-            self.nesting.add(key);
-            self.objects.insert(key.clone(), Object::new(epoch))
-        });
-        self.set_stored(slot, Some(known), Certainty::MaybeChanged);
-    }
-
-    fn list_remote(
+    fn list(
         &mut self,
+        catalog: &CatalogState,
         key: &ObjectKey,
         index: u64,
         listed: Result<ObjectVersion, Box<Unread>>,
         recorded: Recorded,
     ) {
-        let is_new = !self.may_have_settled(index);
-        let epoch = self.epoch;
-        let selection = &mut self.selection;
-        let slot = selection.remote.slot(key);
-        let before = slot.and_then(|slot| selection.take_copy(slot));
+        let is_new = !catalog.may_have_settled(index);
+        let epoch = catalog.epoch();
+        let slot = self.remote.slot(key);
+        let before = slot.and_then(|slot| self.take_copy(slot));
         // A new epoch repeats stored versions. For a settled entry, the checkpoint decides.
         let is_repeated = |known: &ObjectVersion| {
             is_new
@@ -329,114 +410,153 @@ impl TransferPlan {
             }
         };
         if let Some(copy) = &copy {
-            selection.usage.add(copy.known.as_ref());
-            selection.copies += 1;
-            copy.entry.into_iter().for_each(|entry| selection.stored.insert(entry));
+            self.usage.add(copy.known.as_ref());
+            self.copies += 1;
+            copy.entry.into_iter().for_each(|entry| self.stored.insert(entry));
         }
         let remote = Remote { listed, entry: index, epoch, copy };
         let hash = remote.hash();
         let (slot, replaced) = match slot {
-            Some(slot) => (slot, selection.remote.get_mut(slot).map(|old| std::mem::replace(old, remote))),
-            None => (selection.remote.insert(key.clone(), remote), None),
+            Some(slot) => (slot, self.remote.get_mut(slot).map(|old| std::mem::replace(old, remote))),
+            None => (self.remote.insert(key.clone(), remote), None),
         };
-        selection.remote.index(slot, replaced.and_then(|old| old.hash()), hash);
-    }
-
-    /// Whether the author's deletes remove the copies of unselected keys.
-    pub(super) fn removes_unselected(&self) -> bool {
-        self.deletes == Deletes::Follow && self.selection.selector.as_ref().is_some_and(|own| own.deletes_unselected())
+        self.remote.index(slot, replaced.and_then(|old| old.hash()), hash);
     }
 
     /// The author has deleted an unselected key.
-    fn unlist(&mut self, slot: usize, was_settled: bool) {
+    fn unlist(&mut self, objects: &mut Objects, slot: usize, was_settled: bool) {
         let removes = self.removes_unselected() && !was_settled;
-        let listed =
-            self.selection.remote.get(slot).filter(|_| removes).map(|(key, remote)| (key.clone(), remote.epoch));
-        if let Some(((key, epoch), copy)) = listed.zip(self.selection.take_copy(slot)) {
+        let listed = self.remote.get(slot).filter(|_| removes).map(|(key, remote)| (key.clone(), remote.epoch));
+        if let Some(((key, epoch), copy)) = listed.zip(self.take_copy(slot)) {
             // A replay has to find the copy until its delete is settled.
-            copy.entry.into_iter().for_each(|entry| self.selection.stored.insert(entry));
-            self.adopt(&key, copy.known.unwrap_or_else(|| unknown_version(&key)), epoch);
+            copy.entry.into_iter().for_each(|entry| self.stored.insert(entry));
+            objects.adopt(&key, copy.known.unwrap_or_else(|| unknown_version(&key)), epoch);
         }
-        self.selection.remove(slot);
+        self.remove(slot);
     }
 
     /// Drops an unselected key that the author has moved. Its copy, if any, stays.
-    pub(super) fn unlist_moved(&mut self, key: &ObjectKey) {
-        if let Some(slot) = self.selection.remote.slot(key) {
-            self.selection.remove(slot);
+    pub fn unlist_moved(&mut self, key: &ObjectKey) {
+        if let Some(slot) = self.remote.slot(key) {
+            self.remove(slot);
         }
     }
 
     /// The epoch is complete: drops the unselected keys that it has not repeated.
-    pub(super) fn unlist_omitted(&mut self, was_settled: bool) {
+    pub fn unlist_omitted(&mut self, objects: &mut Objects, catalog: &CatalogState, was_settled: bool) {
         let mut cursor = KeyCursor::default();
-        while self.epoch > 0
-            && let Some(omitted) =
-                self.selection.remote.select(&mut cursor, |row| self.omits(&row.key, row.value.epoch))
+        while catalog.epoch() > 0
+            && let Some(omitted) = self.remote.select(&mut cursor, |row| catalog.omits(&row.key, row.value.epoch))
         {
-            omitted.into_iter().for_each(|slot| self.unlist(slot, was_settled));
+            omitted.into_iter().for_each(|slot| self.unlist(objects, slot, was_settled));
         }
     }
-}
 
-impl TransferPlan {
-    /// Stores only the selected keys, and lists the others. To be called before anything is received.
-    #[must_use]
-    pub fn with_selector(mut self, selector: Arc<dyn Selector>) -> Self {
-        self.selection.encoded = selector.encode();
-        self.selection.selector = Some(selector);
-        self
-    }
-
-    pub fn selection(&self) -> &Bytes {
-        self.encoded_selector()
-    }
-
-    /// The stored objects among the next `max` unselected keys after the given one, and the key to continue after, which
-    /// is `None` at the end. The author may have replaced them since. The hash is zero if the version is unknown.
-    pub fn unselected_copies_after(
+    /// The copies of this epoch's keys among the next `max`, and the key to continue after.
+    pub fn copies_after(
         &self,
+        epoch: u32,
         after: Option<&ObjectKey>,
         max: usize,
     ) -> (Vec<(ObjectKey, BlobHash)>, Option<ObjectKey>) {
-        let rows = self.selection.remote.scan_after(after).take_while(|_| self.selection.copies > 0);
+        let rows = self.remote.scan_after(after).take_while(|_| self.copies > 0);
         let mut copies = Vec::new();
         let mut last = None;
         for row in rows.take(max) {
-            let copy = row.value.copy.as_ref().filter(|_| row.value.epoch == self.epoch);
-            copies.extend(copy.map(|copy| {
-                (row.key.clone(), copy.known.as_ref().map_or(super::state::UNKNOWN_HASH, ObjectVersion::hash))
-            }));
+            if let Some(copy) = row.value.copy.as_ref().filter(|_| row.value.epoch == epoch) {
+                copies.push((row.key.clone(), copy.known.as_ref().map_or(UNKNOWN_HASH, ObjectVersion::hash)));
+            }
             last = Some(row);
         }
         (copies, last.map(|row| row.key.clone()))
     }
 
-    /// The bucket has this content under an unselected key, from a transfer that no checkpoint has recorded. Returns whether
-    /// that is the listed version, and was unknown.
-    pub fn record_unselected_copy(&mut self, key: &ObjectKey, hash: &BlobHash) -> bool {
-        let remote = self.selection.remote.slot(key).and_then(|slot| self.selection.remote.get(slot));
-        let unknown = remote.filter(|(_, it)| it.epoch == self.epoch && !it.is_stored() && it.hash() == Some(*hash));
-        let Some((entry, listed)) = unknown.map(|(_, it)| (it.entry, it.listed.clone())) else { return false };
-        self.list_remote(key, entry, listed, Recorded::Stored);
+    /// The bucket has this content under the key. Returns whether that is the listed version, and was unknown.
+    pub fn record_copy(&mut self, catalog: &CatalogState, key: &ObjectKey, hash: &BlobHash) -> bool {
+        let remote = self.get(key).map(|(_, remote)| remote);
+        let unknown = remote.filter(|it| it.epoch == catalog.epoch() && !it.is_stored() && it.hash() == Some(*hash));
+        let Some((entry, listed)) = unknown.map(|it| (it.entry, it.listed.clone())) else { return false };
+        self.list(catalog, key, entry, listed, Recorded::Stored);
         true
     }
 
-    /// The object with this content is removed from the bucket. If its key is selected, it is wanted again.
-    pub fn evict(&mut self, key: &ObjectKey, hash: &BlobHash) {
-        let remote = &self.selection.remote;
+    /// Forgets the key's copy, if that may have this content. Returns whether it did.
+    pub fn evict(&mut self, key: &ObjectKey, hash: &BlobHash, epoch: u32, losses: &mut Losses) -> bool {
         let has_content = |slot: &usize| {
-            let copy = remote.get(*slot).and_then(|(_, remote)| remote.copy.as_ref());
+            let copy = self.remote.get(*slot).and_then(|(_, remote)| remote.copy.as_ref());
             copy.is_some_and(|copy| copy.known.as_ref().is_none_or(|known| known.hash() == *hash))
         };
-        let is_settled = |slot: &usize| {
-            let idle = self.objects.get(*slot).filter(|(_, object)| object.is_idle());
-            idle.and_then(|(_, object)| object.counted()).is_some_and(|stored| stored.hash() == *hash)
-        };
-        if let Some(slot) = remote.slot(key).filter(has_content) {
-            self.selection.lose_copy(slot, self.epoch, &mut self.losses);
-        } else if let Some(slot) = self.objects.slot(key).filter(is_settled) {
-            self.requeue_missing(slot, true);
+        let Some(slot) = self.remote.slot(key).filter(has_content) else { return false };
+        self.lose_copy(slot, epoch, losses);
+        true
+    }
+
+    pub fn get(&self, key: &ObjectKey) -> Option<(&ObjectKey, &Remote)> {
+        self.remote.get(self.remote.slot(key)?)
+    }
+}
+
+/// The checkpoint has skipped an entry that is selected. A copy is checked again: nothing has maintained it.
+fn reselect(objects: &mut Objects, catalog: &mut CatalogState, index: u64, entry: &CatalogEntry, was_stored: bool) {
+    if !matches!(entry, CatalogEntry::Delete(_)) {
+        catalog.unsettle(index);
+    }
+    if let (CatalogEntry::Put(put), true) = (entry, was_stored) {
+        objects.adopt(&put.key, ObjectVersion::new(put), catalog.epoch());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixtures::{Rows, hash, key, put};
+    use super::*;
+
+    #[derive(Debug)]
+    struct OnlyA;
+
+    impl Selector for OnlyA {
+        fn selects(&self, key: &str) -> bool {
+            key == "a"
         }
+
+        fn deletes_unselected(&self) -> bool {
+            true
+        }
+
+        fn encode(&self) -> Bytes {
+            Bytes::from_static(b"a")
+        }
+
+        fn decode(&self, _: &[u8]) -> Option<Arc<dyn Selector>> {
+            None
+        }
+    }
+
+    /// The selection has listed `b`, and knows that its version is stored.
+    fn with_copy() -> (Rows, CatalogState, Selection) {
+        let mut rows = Rows::empty();
+        let mut catalog = CatalogState::default();
+        let mut selection = Selection::new(&rows.index, Deletes::Follow);
+        selection.set_selector(Arc::new(OnlyA));
+        assert!(!selection.receive(&mut rows.objects, &mut catalog, 0, &CatalogEntry::Put(put("a", 1))));
+        assert!(selection.receive(&mut rows.objects, &mut catalog, 1, &CatalogEntry::Put(put("b", 2))));
+        assert!(!selection.record_copy(&catalog, &key("b"), &hash(1)));
+        assert!(selection.record_copy(&catalog, &key("b"), &hash(2)));
+        (rows, catalog, selection)
+    }
+
+    #[test]
+    fn a_deleted_copy_is_handed_over_for_removal() {
+        let (mut rows, mut catalog, mut selection) = with_copy();
+        assert!(!selection.receive(&mut rows.objects, &mut catalog, 2, &CatalogEntry::Delete(key("b"))));
+        assert_eq!((selection.remote().len(), rows.objects.stored()), (0, Usage { objects: 1, bytes: 2 }));
+    }
+
+    #[test]
+    fn an_evicted_copy_is_a_loss_and_its_key_stays_listed() {
+        let (_, _, mut selection) = with_copy();
+        let mut losses = Losses::default();
+        assert!(selection.evict(&key("b"), &hash(2), 0, &mut losses));
+        assert_eq!((selection.usage(), selection.remote().len(), losses.count()), (Usage::default(), 1, 1));
     }
 }

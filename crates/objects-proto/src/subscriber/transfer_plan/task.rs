@@ -4,6 +4,8 @@ use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 
+use crate::index::repr::Repr;
+
 /// What the plan knows about a destination key before a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PriorState {
@@ -69,4 +71,29 @@ pub enum Outcome {
     /// Another writer's object has the key and was left unchanged. A [`Task::Store`] stays a conflict and is retried
     /// with backoff; a [`Task::Remove`] is finished.
     Kept,
+}
+
+/// Why the destination refuses a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Refusal {
+    /// The bucket is out of space. The smallest object is retried first.
+    Full,
+    /// Access is denied, often for a whole folder.
+    Forbidden,
+    /// The existing object is under retention and cannot be changed.
+    Retained,
+}
+
+/// A cause with a rank in its group.
+impl Repr for (Refusal, u64) {
+    type Stored = (u8, u64);
+
+    fn to_stored(&self) -> Self::Stored {
+        (self.0 as u8, self.1)
+    }
+
+    fn from_stored(stored: Self::Stored) -> Option<Self> {
+        let causes = [Refusal::Full, Refusal::Forbidden, Refusal::Retained];
+        Some((causes.into_iter().find(|cause| *cause as u8 == stored.0)?, stored.1))
+    }
 }

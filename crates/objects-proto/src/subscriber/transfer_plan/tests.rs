@@ -1,6 +1,7 @@
 use rhio_core::id::BlobHash;
+use rhio_core::log::catalog::progress::Progress;
 use rhio_core::log::catalog::{CatalogEntry, Put, Unread};
-use rhio_core::object::Attributes;
+use rhio_core::object::{Attributes, ObjectKey};
 
 use super::*;
 

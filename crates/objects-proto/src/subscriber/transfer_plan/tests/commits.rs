@@ -2,7 +2,6 @@
 
 use super::pipelines::{names, ordered, restart};
 use super::*;
-use crate::markers::CommitMarkers;
 
 const FIRST: &str = "t/_delta_log/1.json";
 const SECOND: &str = "t/_delta_log/2.json";

@@ -1,11 +1,12 @@
 //! Commit markers, renames, and versions that do not arrive.
 
+use std::collections::BTreeMap;
+
 use proptest::prelude::*;
 use rhio_core::object::sizes::MAX_SMALL_OBJECT_SIZE;
 
 use super::*;
 use crate::markers;
-use crate::markers::CommitMarkers;
 
 pub(super) fn ordered() -> TransferPlan {
     follow().with_markers(CommitMarkers::standard())

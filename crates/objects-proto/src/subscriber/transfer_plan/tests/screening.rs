@@ -1,5 +1,4 @@
 use super::*;
-use crate::markers::CommitMarkers;
 
 fn screened() -> TransferPlan {
     follow().with_markers(CommitMarkers::standard()).with_screening(true)
