@@ -558,7 +558,14 @@ mod tests {
     fn only_the_subject_rollups_of_chosen_records_are_applied() {
         let stored = |index: usize, lines: &str| {
             let (block, mut out) = (format!("NATS/1.0\r\n{lines}\r\nNats-TTL: 2s\r\n\r\n"), Vec::new());
-            stamp().applying_rollups(&[7, 3]).put(&mut out, block.as_bytes(), index, POSITION, TtlPolicy::OfValues);
+            stamp().applying_rollups(&[7, 3]).put(
+                &mut out,
+                block.as_bytes(),
+                index,
+                POSITION,
+                TtlPolicy::OfValues,
+                None,
+            );
             assert_eq!(restore(&out).unwrap().0, block.as_bytes());
             let text = String::from_utf8(out).unwrap();
             text.lines().filter(|line| line.starts_with("Nats-")).collect::<Vec<_>>().join(", ")
