@@ -55,6 +55,7 @@ use tracing::field::Empty;
 use super::bucket::probe::Overlap;
 use super::bucket::{self, commit_markers};
 use super::failures::ObjectFailures;
+use super::fencing::journal::key_id;
 use super::validation::Candidate;
 
 #[derive(Debug)]
@@ -254,6 +255,13 @@ impl BucketSubscription {
     /// Whether the pins have changed since this plan was made.
     pub fn is_outdated(&self, plan: &TransferPlan) -> bool {
         self.selection().encode() != plan.selection()
+    }
+
+    /// A digest of the settings that decide which of the author's deletes apply.
+    pub fn delete_settings(&self) -> u64 {
+        let selection = blake3::hash(&self.selection().encode()).to_hex();
+        let deletes = if self.follows_deletes() { "follow" } else { "keep" };
+        key_id(&[&selection, deletes, &self.keys.prefix])
     }
 
     /// The group with which it shares the bucket. It is fixed for the life of the subscription.

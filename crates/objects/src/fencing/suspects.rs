@@ -43,6 +43,7 @@ pub struct Fence {
 /// The journal's version from before the catalog was loaded. The next write to it is a compare-and-set against that.
 pub struct JournalVersion {
     subscription: String,
+    settings: u64,
     journal: RecordHandle,
     /// The suspects at that time.
     suspects: Suspects,
@@ -76,14 +77,15 @@ impl Fence {
         self.journal.is_abandoned(id) || self.rechecks.lock().is_suspect(id)
     }
 
-    /// Turns what was in flight into suspects. It must run before the stored catalog is read.
-    pub async fn open(&self, subscription: String) -> Result<JournalVersion, StateError> {
+    /// Turns what was in flight into suspects. It must run before the stored catalog is read. `settings` is a digest of
+    /// those that decide which deletes apply.
+    pub async fn open(&self, subscription: String, settings: u64) -> Result<JournalVersion, StateError> {
         let (journal, record) = self.store.record::<Record>(&StateSubject::InFlight(subscription.clone())).await?;
         let mut in_flight = self.journal.recorded();
         in_flight.extend(record.unwrap_or_default().in_flight);
-        let suspects = report(&self.store, &subscription, &in_flight).await?;
+        let suspects = report(&self.store, &subscription, &in_flight, Some(settings)).await?;
         self.journal.clear();
-        Ok(JournalVersion { subscription, journal, suspects })
+        Ok(JournalVersion { subscription, settings, journal, suspects })
     }
 
     /// Starts again for a catalog that was just loaded. Its last operation is `applied`, in an epoch with this `scope`.
@@ -148,7 +150,7 @@ impl Fence {
     pub async fn run(&self, opened: JournalVersion) -> Result<(), StateError> {
         let Err(error) = tokio::select! {
             failed = self.journal.run(&self.store, &self.lease, opened.journal) => failed,
-            failed = self.poll(&opened.subscription) => failed,
+            failed = self.poll(&opened.subscription, opened.settings) => failed,
         };
         match error {
             StateError::Conflict { .. } => Ok(()),
@@ -156,12 +158,13 @@ impl Fence {
         }
     }
 
-    async fn poll(&self, subscription: &str) -> Result<!, StateError> {
+    async fn poll(&self, subscription: &str, settings: u64) -> Result<!, StateError> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let abandoned = self.journal.abandoned();
             if !abandoned.is_empty() {
-                report(&self.store, subscription, &abandoned.iter().map(|(_, mutation)| *mutation).collect()).await?;
+                let mutations = abandoned.iter().map(|(_, mutation)| *mutation).collect();
+                report(&self.store, subscription, &mutations, Some(settings)).await?;
             }
             self.merge(subscription).await?;
             self.journal.forget(&abandoned);
@@ -185,22 +188,27 @@ impl Fence {
         }
         // It outlives the router, and must not delay its shutdown.
         tokio::spawn(timeout(REPORT_TIMEOUT, async move {
-            let attempt = || report(&store, &subscription, &in_flight);
+            let attempt = || report(&store, &subscription, &in_flight, None);
             retry("failed to report the object writes that were in flight", MAX_BACKOFF, attempt).await;
         }));
     }
 }
 
-/// Adds mutations to the stored suspects, and returns them all.
+/// Adds mutations to the stored suspects, and returns them all. Only the leader passes its `settings`.
 async fn report(
     store: &StateStore,
     subscription: &str,
     in_flight: &BTreeSet<Mutation>,
+    settings: Option<u64>,
 ) -> Result<Suspects, StateError> {
     let (handle, stored) = store.record::<Suspects>(&StateSubject::Suspects(subscription.to_owned())).await?;
-    let mut suspects = stored.unwrap_or_default();
-    if !in_flight.is_empty() {
-        suspects.report(in_flight.iter().copied(), now_millis());
+    let stored = stored.unwrap_or_default();
+    let mut suspects = stored.clone();
+    suspects.report(in_flight.iter().copied(), now_millis());
+    if let Some(settings) = settings {
+        suspects.set_settings(settings);
+    }
+    if suspects != stored {
         store.write_record(handle, &suspects).await?;
     }
     Ok(suspects)

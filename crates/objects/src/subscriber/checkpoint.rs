@@ -279,7 +279,7 @@ pub async fn recover(
 ) -> Result<(LocalCatalog, Option<JournalVersion>), SubscribeError> {
     let Destination { cx, subscription, fence, .. } = destination;
     let opened = match fence {
-        Some(fence) => Some(fence.open(subscription.id()).await?),
+        Some(fence) => Some(fence.open(subscription.id(), subscription.delete_settings()).await?),
         None => None,
     };
     if let Some(fence) = fence.as_ref().filter(|_| subscription.queries.is_parked()) {

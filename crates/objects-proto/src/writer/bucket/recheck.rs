@@ -45,12 +45,18 @@ pub struct Suspect {
     /// When it was last reported, in milliseconds since the Unix epoch.
     pub since: u64,
     pub may_delete: bool,
+    /// The subscription's settings have changed since, so it may have kept the object of a delete on purpose.
+    #[serde(default)]
+    pub may_be_kept: bool,
 }
 
 /// The suspects of one subscription, as they are stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspects {
     keys: BTreeMap<KeyId, Suspect>,
+    /// A digest of the settings that decide which deletes apply.
+    #[serde(default)]
+    settings: Option<u64>,
 }
 
 impl Suspects {
@@ -58,10 +64,11 @@ impl Suspects {
     pub fn report(&mut self, mutations: impl IntoIterator<Item = Mutation>, now_ms: u64) {
         for mutation in mutations {
             let (Mutation::Write(id) | Mutation::Delete(id)) = mutation;
-            let suspect = self.keys.entry(id).or_insert(Suspect { since: 0, may_delete: false });
+            let suspect = self.keys.entry(id).or_insert(Suspect { since: 0, may_delete: false, may_be_kept: false });
             // The leader notices a report by a changed time, whatever the reporter's clock says.
             suspect.since = now_ms.max(suspect.since.saturating_add(1));
             suspect.may_delete |= matches!(mutation, Mutation::Delete(_));
+            suspect.may_be_kept = false;
         }
         if let Some(excess) = self.keys.len().checked_sub(MAX_SUSPECTS) {
             let mut by_age: Vec<_> = self.keys.iter().map(|(id, suspect)| (suspect.since, *id)).collect();
@@ -69,6 +76,13 @@ impl Suspects {
             for (_, id) in by_age.into_iter().take(excess) {
                 self.keys.remove(&id);
             }
+        }
+    }
+
+    /// Takes the digest of the settings under which the next entries are applied.
+    pub fn set_settings(&mut self, settings: u64) {
+        if !self.keys.is_empty() && self.settings.replace(settings).is_some_and(|before| before != settings) {
+            self.keys.values_mut().for_each(|suspect| suspect.may_be_kept = true);
         }
     }
 }
@@ -114,6 +128,7 @@ pub struct Recheck {
     /// What the bucket should have.
     pub expected: ExpectedEntry,
     may_delete: bool,
+    may_be_kept: bool,
     started: u64,
 }
 
@@ -132,6 +147,7 @@ impl Recheck {
         let damage = match &self.expected.put {
             Some(put) if existing.is_same_version(put.size) => return Ok(None),
             Some(_) => LateWriteDamage::Outdated,
+            None if self.may_be_kept => return Ok(None),
             None => LateWriteDamage::Resurrected,
         };
         let is_authors = matches!(existing.origin, ObjectOrigin::ThisKey { same_author: true, .. });
@@ -230,8 +246,8 @@ impl RecheckSchedule {
         due.sort_by_key(|(_, watched)| watched.due);
         let check = |(id, watched): (&KeyId, &Watched)| {
             let expected = watched.expected.clone()?;
-            let may_delete = watched.suspect.may_delete;
-            Some(Recheck { id: *id, expected, may_delete, started: now_ms })
+            let Suspect { may_delete, may_be_kept, .. } = watched.suspect;
+            Some(Recheck { id: *id, expected, may_delete, may_be_kept, started: now_ms })
         };
         due.into_iter().take(max).filter_map(check).collect()
     }
@@ -271,7 +287,7 @@ impl RecheckSchedule {
             }
         }
         self.watched.retain(|id, _| keys.contains_key(id));
-        Suspects { keys }
+        Suspects { settings: stored.settings.filter(|_| !keys.is_empty()), keys }
     }
 }
 
@@ -372,6 +388,28 @@ mod tests {
             }
         }
         assert_eq!(judge(&put("a"), replica(true, true), true), None);
+    }
+
+    #[test]
+    fn a_deleted_replica_stays_if_the_settings_changed_since_the_report() {
+        let origin = ObjectOrigin::ThisKey { same_author: true, same_hash: false, same_attributes: true };
+        let existing = DestinationObject { origin, size: 5, has_written_etag: Some(true), is_published: false };
+        let mut evidence = ObjectCheckResults::default();
+        evidence.record(ObjectCheck::KeepsStaleMetadata, false);
+        let judge = |suspects: &Suspects| {
+            let mut rechecks = RecheckSchedule::new(suspects, true);
+            rechecks.observe(OLD, 0, &[CatalogEntry::Delete(key("a"))], id_of);
+            next(&rechecks, 1).unwrap().on_existing(&existing, &evidence).unwrap()
+        };
+        let mut suspects = Suspects::default();
+        suspects.report([Mutation::Write(1)], 1);
+        suspects.set_settings(1);
+        suspects.set_settings(1);
+        assert_eq!(judge(&suspects), Some(LateWriteDamage::Resurrected));
+        suspects.set_settings(2);
+        assert_eq!(judge(&suspects), None);
+        suspects.report([Mutation::Write(1)], 2);
+        assert_eq!(judge(&suspects), Some(LateWriteDamage::Resurrected));
     }
 
     #[test]
