@@ -65,6 +65,11 @@ impl OldNode {
         assert!(matches!(reason, ConnectionError::ApplicationClosed(_)), "{reason}");
     }
 
+    async fn assert_refused_unused(&self, connection: &Connection) {
+        self.assert_refused(connection).await;
+        assert!(connection.accept_bi().await.is_err(), "a refused peer gets no request");
+    }
+
     /// Greets every connection.
     async fn run(&self) -> ! {
         let mut open = Vec::new();
@@ -107,10 +112,9 @@ async fn is_refused_until_its_upgrade(protocol: &str, capabilities: Option<Capab
     b.start().await;
     old.assert_refused(&old.accept().await).await;
     b.rhio.wait_for_event("peer_too_old", SOON).await;
-    for connection in [old.dial(&b).await, old.accept().await] {
-        old.assert_refused(&connection).await;
-        assert!(connection.accept_bi().await.is_err(), "a refused peer gets no request");
-    }
+    // One at a time, because a node probes its older connection when a second one arrives.
+    old.assert_refused_unused(&old.dial(&b).await).await;
+    old.assert_refused_unused(&old.accept().await).await;
     tokio::select! {
         _ = async { tokio::join!(assert_status_names_it(&b), assert_check_fails(&b)) } => {}
         never = old.run() => never,
