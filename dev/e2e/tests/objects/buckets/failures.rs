@@ -12,7 +12,7 @@ use common::buckets::{
 use common::s3_proxy::{Asked, Fate, S3Proxy};
 use common::{SOON, finish, start, waits_with};
 use tempfile::TempDir;
-use testkit::{Cluster, LogEvent, S3Section, eventually};
+use testkit::{Cluster, LogEvent, S3Section, eventually, until_drained};
 
 /// The log message for a failed write.
 const NOT_YET: &str = "failed to replicate '";
@@ -272,7 +272,7 @@ async fn a_listing_that_fails_in_the_middle_deletes_nothing() {
         futures_util::future::join_all(some.iter().map(|key| bucket.put(key, key.clone()))).await;
     }
     start(&mut a, &mut b).await;
-    eventually!(SOON, "all objects", keys(&b, "inbox").await == all);
+    until_drained(SOON, "all objects", async || (all.len() - keys(&b, "inbox").await.len(), String::new())).await;
     proxy.set(|asked| match asked.is_listing() && asked.query.contains("continuation-token") {
         true => Fate::refusal(500, "InternalError"),
         false => Fate::Pass,
