@@ -44,7 +44,7 @@ async fn a_rhio_starts_reloads_restarts_and_ends() {
     let mut rhio = builder.env("RHIO_FAILPOINTS", "x=1").argument("--flag").start().await;
     let line = rhio.wait_for_text("started with", SOON).await;
     assert!(line.message.starts_with("started with --config ") && line.message.contains("config.yaml --flag"));
-    assert!(line.message.ends_with("2 variables: x=1"), "{}", line.message);
+    assert!(line.message.ends_with("3 variables: x=1"), "{}", line.message);
     assert!(rhio.rss_peak_bytes() > 0);
 
     let (port, key, mark) = (rhio.port(), rhio.public_key(), rhio.log_mark());

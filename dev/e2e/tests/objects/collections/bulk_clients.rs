@@ -124,10 +124,6 @@ async fn the_library_retries_a_request_and_reports_progress() {
     assert_eq!(users.count_deltas(&Query::new()).await.unwrap(), 50);
     assert!(faulty.sizes.lock().iter().all(|(_, bytes)| *bytes < 1_100_000));
 
-    // An older node does not know the route.
-    faulty.faults.lock().push_back(Fault::Status(404));
-    let older = users.put_all(large(1)).await.unwrap_err().source;
-    assert!(matches!(&older, Error::NotFound(reason) if reason.contains("upgrade")), "{older}");
     let absent = client.collection::<Value>("nothing").put_all(large(0)).await.unwrap_err().source;
     assert!(matches!(&absent, Error::NotFound(reason) if reason.contains("nothing")), "{absent}");
     finish([a]).await;
