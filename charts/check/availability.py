@@ -3,7 +3,7 @@
 from typing import Any
 
 import yaml
-from common import CHART, KUBERNETES, check, say
+from common import CHART, check, say
 from rendering import Chart, only
 
 ROLLING = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
