@@ -270,14 +270,23 @@ async fn a_full_bucket_is_reported_and_recovers() {
     drop(disk);
 }
 
+/// SeaweedFS rejects `If-None-Match` for `c` once `c/e` exists, so nothing would protect that write.
 #[tokio::test]
 async fn nested_keys_arrive_where_both_are_listed() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, None).await;
-    for key in ["d", "d/e"] {
-        put(&a, "out", key, key).await;
-    }
+    b.rhio.allow_event("s3-unconditional");
     start(&mut a, &mut b).await;
-    wait_for_keys(&b, "inbox", &["d", "d/e"]).await;
+    for key in ["d", "d/e", "c/e"] {
+        put(&a, "out", key, key).await;
+        wait_for_object(&b, "inbox", key, key.as_bytes()).await;
+    }
+    put(&a, "out", "c", "c").await;
+    wait_for_failure(&b, "c", "s3-unconditional", "exclusive").await;
+    assert_eq!(keys(&b, "inbox").await, ["c/e", "d", "d/e"]);
+
+    b.declare_exclusive();
+    b.rhio.restart().await;
+    wait_for_keys(&b, "inbox", &["c", "c/e", "d", "d/e"]).await;
     finish(a, b).await;
 }
 
