@@ -140,6 +140,8 @@ async fn small_objects_survive_losing_a_provider() {
 async fn an_object_lost_by_a_replica_comes_from_the_author() {
     let objects = small_objects();
     let mut scene = Scene::new(1, "16Mbit/s", &objects).await;
+    // The replica reports the loss of half its copies, if an audit ends before the test does.
+    scene.providers[1].rhio.allow_event("deletes-held");
     for (key, _) in objects.iter().step_by(2) {
         std::fs::remove_file(scene.providers[1].folder().join("inbox").join(key)).expect("it can be deleted");
     }
