@@ -246,10 +246,16 @@ async fn check_concurrent_writes(url: &str, id: &str) {
     }
 
     let client = reqwest::Client::builder().timeout(SOON).no_proxy().tls_certs_only([]).build().unwrap();
+    // A standby refuses a request that has waited too long for its turn. The total shows that it had no effect.
     let write = async |_| {
-        let request = client.patch(format!("{url}/api/v1{path}")).bearer_auth(TOKEN).body(add.to_string());
-        let response = request.send().await.unwrap();
-        assert_eq!(response.status(), 200, "{:?}", response.text().await);
+        eventually!(SOON, "a turn", {
+            let request = client.patch(format!("{url}/api/v1{path}")).bearer_auth(TOKEN).body(add.to_string());
+            let response = request.send().await.unwrap();
+            let (status, body) = (response.status(), response.text().await.unwrap());
+            let is_busy = status == 503 && body.contains("too many requests are waiting for the leader");
+            assert!(is_busy || status == 200, "{status}: {body}");
+            !is_busy
+        });
     };
     let (_, status) = tokio::join!(join_all((0..300).map(write)), send("GET", "/status", &[], NONE));
     assert_eq!(status.json()["role"], id);
