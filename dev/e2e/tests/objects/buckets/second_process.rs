@@ -29,10 +29,13 @@ impl Scene {
         let second = b.rhio.replica("second").build();
         let proxy = S3Proxy::of(&mut b).await;
         start(&mut a, &mut b).await;
-        for key in [KEY, "other"] {
+        for key in [KEY, "other", "gone"] {
             put(&a, "out", key, key).await;
             wait_for_object(&b, "inbox", key, key.as_bytes()).await;
         }
+        // The first delete probes the server. That must not stand between the held HEAD and the outdated request.
+        delete(&a, "out", "gone").await;
+        wait_until_gone(&b, "inbox", "gone").await;
         proxy.set(|asked| if is_head(asked) { Fate::Hold } else { Fate::Pass });
         let earlier_heads = proxy.count(is_head);
         Self { a, b, second, proxy, earlier_heads }
