@@ -85,7 +85,7 @@ impl World {
                 signer.deliver(SourceRecord { position, record: record(u, &filter)? });
             }
             signer.sign_batch(log.len() as u64).expect("records wait");
-            log.push(signer.appended().expect("an operation is under way"));
+            log.push(signer.appended().expect("an operation is in flight"));
         }
         Ok(Self { descriptor, filter, log })
     }

@@ -121,7 +121,8 @@ mod tests {
     fn a_reader_is_listed_once_while_it_reads() {
         let access_list = AccessList::new(Readers::Anyone);
         let peer = p2panda_core::SigningKey::from_bytes(&[7; 32]).verifying_key().into();
-        let (first, second) = (access_list.register(peer, None), access_list.register(peer, None));
+        let first = access_list.register(peer, None);
+        let second = access_list.register(peer, None);
         second.applied(OpSeq(4));
         let [reader] = &access_list.list()[..] else { panic!("one reader") };
         assert_eq!(reader.applied, Some(OpSeq(4)));

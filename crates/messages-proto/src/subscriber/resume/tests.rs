@@ -201,7 +201,8 @@ fn a_record_beyond_a_lost_commit_does_not_cover_those_before_it() {
 
 #[test]
 fn without_a_checkpoint_the_first_found_record_sets_the_watermark() {
-    let (log, watermark) = (log(1, "a.>"), |seq| Watermark { filter: Filter::parse("a.>").unwrap(), through: at(seq) });
+    let log = log(1, "a.>");
+    let watermark = |seq| Watermark { filter: Filter::parse("a.>").unwrap(), through: at(seq) };
     let node = Node { left: 6, ..Node::with(&log, &[(1, 5)], &[]) };
     node.scans.borrow_mut().push(vec![7, 8]);
     let resumed = node.load(&log, false);

@@ -251,7 +251,8 @@ async fn check_concurrent_writes(url: &str, id: &str) {
         eventually!(SOON, "a turn", {
             let request = client.patch(format!("{url}/api/v1{path}")).bearer_auth(TOKEN).body(add.to_string());
             let response = request.send().await.unwrap();
-            let (status, body) = (response.status(), response.text().await.unwrap());
+            let status = response.status();
+            let body = response.text().await.unwrap();
             let is_busy = status == 503 && body.contains("too many requests are waiting for the leader");
             assert!(is_busy || status == 200, "{status}: {body}");
             !is_busy

@@ -176,7 +176,8 @@ async fn members_keep_two_copies_and_hand_them_over_without_the_author() {
 async fn a_copy_stays_until_a_new_member_has_it_intact_and_deletes_are_allowed() {
     let [mut a, mut b, mut c] = group([("a", Kind::Folder), ("b", Kind::Versity), ("c", Kind::Folder)]).await;
     let outsider = Peer::beside(&b).await;
-    let (of_b, of_c) = (key_of(&b), key_of(&c));
+    let of_b = key_of(&b);
+    let of_c = key_of(&c);
     let (alone, both) = (Shard::new([of_b], 1), Shard::new([of_b, of_c], 1));
     let moving = keys_where("moves/", 3, |key| both.owns(&of_c, key));
     let objects = [moving.clone(), keys_where("stays/", 3, |key| both.owns(&of_b, key))].concat();

@@ -58,7 +58,7 @@ impl Withdrawals {
         self.waiting.remove(marker).unwrap_or_default().entries
     }
 
-    /// Returns whether the caller must queue the marker's delete, because that is not under way yet.
+    /// Returns whether the caller must queue the marker's delete, because none is pending yet.
     pub fn withdraw(&mut self, marker: &ObjectKey) -> bool {
         self.pending.insert(marker.clone())
     }
