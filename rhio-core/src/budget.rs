@@ -11,20 +11,20 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 #[derive(Debug)]
 pub struct Budget {
     total: usize,
-    held: AtomicUsize,
+    reserved: AtomicUsize,
     members: AtomicUsize,
 }
 
 impl Budget {
     /// Creates an unused budget of `total` bytes.
     pub fn new(total: usize) -> Arc<Self> {
-        Arc::new(Self { total, held: AtomicUsize::new(0), members: AtomicUsize::new(0) })
+        Arc::new(Self { total, reserved: AtomicUsize::new(0), members: AtomicUsize::new(0) })
     }
 
     /// Adds a member. Dropping the allotment removes it and releases its bytes.
     pub fn join(self: &Arc<Self>) -> Allotment {
         self.members.fetch_add(1, Relaxed);
-        Allotment { budget: Arc::clone(self), held: 0 }
+        Allotment { budget: Arc::clone(self), reserved: 0 }
     }
 }
 
@@ -32,15 +32,15 @@ impl Budget {
 #[derive(Debug)]
 pub struct Allotment {
     budget: Arc<Budget>,
-    held: usize,
+    reserved: usize,
 }
 
 impl Allotment {
     /// Sets this member's current usage.
     pub fn hold(&mut self, bytes: usize) {
         // Atomic addition wraps, so this also subtracts.
-        self.budget.held.fetch_add(bytes.wrapping_sub(self.held), Relaxed);
-        self.held = bytes;
+        self.budget.reserved.fetch_add(bytes.wrapping_sub(self.reserved), Relaxed);
+        self.reserved = bytes;
     }
 
     /// The guaranteed share, in bytes. It is at least 1, so that a member without usage can always make progress.
@@ -50,13 +50,13 @@ impl Allotment {
 
     /// The current limit, in bytes: the guaranteed share or what the others leave, whichever is larger.
     pub fn limit(&self) -> usize {
-        let others = self.budget.held.load(Relaxed).saturating_sub(self.held);
+        let others = self.budget.reserved.load(Relaxed).saturating_sub(self.reserved);
         self.budget.total.saturating_sub(others).max(self.part())
     }
 
     /// Whether more than half of the budget is in use.
     pub fn is_tight(&self) -> bool {
-        self.budget.held.load(Relaxed) > self.budget.total / 2
+        self.budget.reserved.load(Relaxed) > self.budget.total / 2
     }
 }
 
@@ -93,7 +93,7 @@ mod tests {
             for (index, requested) in requests {
                 let granted = requested.min(members[index].limit());
                 members[index].hold(granted);
-                assert!(members.iter().map(|member| member.held).sum::<usize>() <= 2000);
+                assert!(members.iter().map(|member| member.reserved).sum::<usize>() <= 2000);
             }
         }
     }

@@ -3,9 +3,9 @@
 //! | module | job |
 //! | --- | --- |
 //! | `node` | applies each revision: tests new settings, then updates or restarts the router |
-//! | `replica` | runs the router or stands by, as the election decides |
+//! | `instance` | runs the router or stands by, as the election decides |
 //! | `port` | the UDP port in either role |
-//! | `instance` | one router with the tasks that use it |
+//! | `services` | one router with the tasks that use it |
 //! | `collections` | what each configured collection needs of the engine and the router |
 //! | `send_rate` | applies the rate limit and its schedule |
 //! | `nats` | connects at startup, and tests new settings |
@@ -21,9 +21,9 @@ mod node;
 mod patterns;
 mod port;
 mod reload_health;
-mod replica;
 mod revision;
 mod send_rate;
+mod services;
 mod source;
 mod summary;
 
@@ -49,12 +49,12 @@ use crate::server::http::{self, BindError};
 use crate::status::checks::Subject;
 use crate::status::overview::{self, Overview};
 
-use instance::Host;
+use instance::Instance;
 use node::Node;
 use port::Port;
 use reload_health::ReloadHealth;
-use replica::Replica;
 use revision::Update;
+use services::Host;
 use source::Source;
 
 /// Runs the daemon until a signal stops it. Fails if it cannot start, or cannot bind its UDP port after a change of role.
@@ -73,8 +73,8 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey, signals:
     let indexes = IndexDir::new(&config.blobs_dir, me, config.bind_port, config.index_max_size, &overview.metrics);
     let network_id = config.network_id.clone();
     let host = Host { key, network_id, outboards, indexes: indexes.clone(), overview: Arc::clone(&overview) };
-    let identity = config.ha_enabled.then(|| replica::lease_record(port.number));
-    let mut replica = Replica::new(host, port, identity);
+    let identity = config.ha_enabled.then(|| instance::lease_record(port.number));
+    let mut instance = Instance::new(host, port, identity);
 
     // HTTP answers while the node waits for NATS, and while the router restarts.
     let stop = CancellationToken::new();
@@ -89,16 +89,16 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey, signals:
     let mut node = None;
     let signal = tokio::select! {
         signal = source.run(signals) => signal,
-        Err(error) = serve(&mut node, &mut replica, updates, &health) => return Err(error),
+        Err(error) = serve(&mut node, &mut instance, updates, &health) => return Err(error),
     };
     stop.cancel();
     let Some(node) = node else {
         info!(code = "startup_interrupted", signal, "stopping before startup completed");
-        tokio::join!(tasks.wait(), replica.shut_down());
+        tokio::join!(tasks.wait(), instance.shut_down());
         return Ok(());
     };
     info!(code = "stopping", signal, "shutting down");
-    tokio::join!(replica.shut_down(), tasks.wait());
+    tokio::join!(instance.shut_down(), tasks.wait());
     node.close().await;
     info!(code = "stopped", "rhio stopped");
     Ok(())
@@ -107,12 +107,12 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey, signals:
 /// Starts the node and keeps it up to date. The node is left in `slot`, so that it can be closed after this is cancelled.
 async fn serve(
     slot: &mut Option<Node>,
-    replica: &mut Replica,
+    instance: &mut Instance,
     mut updates: watch::Receiver<Update>,
     health: &ReloadHealth,
 ) -> Result<!> {
-    let node = Node::connect(replica, &mut updates).await?;
-    slot.insert(node).follow(replica, updates, health).await
+    let node = Node::connect(instance, &mut updates).await?;
+    slot.insert(node).follow(instance, updates, health).await
 }
 
 /// The node's status, with a check for everything that it needs.

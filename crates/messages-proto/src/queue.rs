@@ -265,8 +265,8 @@ impl<A> AckLedger<A> {
     /// Whether the consumer should redeliver, because it waits for acknowledgements that this ledger will never release. To be
     /// called periodically.
     pub fn poll_orphans(&mut self, counts: ConsumerCounts) -> bool {
-        let held = self.unsigned.len() + self.signed.len() + self.passed.len() + self.confirmed.len();
-        self.orphans.poll(counts, held)
+        let tracked = self.unsigned.len() + self.signed.len() + self.passed.len() + self.confirmed.len();
+        self.orphans.poll(counts, tracked)
     }
 
     /// Whether the consumer is full, and has had nothing acknowledged for a while.

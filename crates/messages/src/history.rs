@@ -8,7 +8,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
 use rhio_core::subject::Filter;
 use rhio_messages_proto::identity::source::precedes;
-use rhio_messages_proto::subscriber::dedup::TwinsEnd;
+use rhio_messages_proto::subscriber::dedup::CopiesEnd;
 use rhio_messages_proto::subscriber::dedup::io::Skipped;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
@@ -29,7 +29,8 @@ struct Publication {
     filter: String,
     /// Until the checkpoint reaches this source timestamp, copies of later records may precede it in the destination.
     uncompared_until: Option<u64>,
-    twins_end: Option<TwinsEnd>,
+    #[serde(rename = "twins_end")]
+    copies_end: Option<CopiesEnd>,
     /// How many messages are presumed delivered, at most.
     presumed: u64,
     /// The last of them. It outlasts a resync, so that they are not counted again.
@@ -132,20 +133,20 @@ impl History {
         self.update(state, |record| record.change(log, |it| it.uncompared_until = until)).await
     }
 
-    pub fn twins_end(&self, log: &LogDescriptor) -> Option<TwinsEnd> {
-        self.record.lock().publications.iter().filter(|it| it.overlaps(log)).find_map(|it| it.twins_end)
+    pub fn copies_end(&self, log: &LogDescriptor) -> Option<CopiesEnd> {
+        self.record.lock().publications.iter().filter(|it| it.overlaps(log)).find_map(|it| it.copies_end)
     }
 
     /// Replaces those of overlapping publications too. This must precede the session's first commit.
-    pub async fn set_twins_end(
+    pub async fn set_copies_end(
         &self,
         state: &StateStore,
         log: &LogDescriptor,
-        end: Option<TwinsEnd>,
+        end: Option<CopiesEnd>,
     ) -> Result<(), StateError> {
         let replace = |record: &mut Record| {
-            record.publications.iter_mut().filter(|it| it.overlaps(log)).for_each(|it| it.twins_end = None);
-            record.change(log, |it| it.twins_end = end);
+            record.publications.iter_mut().filter(|it| it.overlaps(log)).for_each(|it| it.copies_end = None);
+            record.change(log, |it| it.copies_end = end);
         };
         self.update(state, replace).await
     }

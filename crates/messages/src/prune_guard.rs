@@ -9,7 +9,7 @@ use rhio_core::ranges::Ranges;
 pub struct PruneGuard {
     /// The `Created` time of the destination stream that the sequences refer to.
     created: u64,
-    held: Ranges,
+    stored: Ranges,
     confirmed: Ranges,
 }
 
@@ -18,21 +18,21 @@ impl PruneGuard {
     pub fn start(&mut self, created: u64, removable: &Ranges) -> u64 {
         let confirmed =
             if self.created == created { self.confirmed.intersection(removable) } else { Ranges::default() };
-        *self = Self { created, held: Ranges::default(), confirmed };
+        *self = Self { created, stored: Ranges::default(), confirmed };
         removable.count() - self.confirmed.count()
     }
 
     pub fn hold(&mut self, removable: Ranges) {
-        self.held = removable;
+        self.stored = removable;
     }
 
     pub fn is_holding(&self) -> bool {
-        !self.held.is_empty()
+        !self.stored.is_empty()
     }
 
     /// Lets the next prune remove the held keys. Returns their number.
     pub fn confirm(&mut self) -> u64 {
-        self.confirmed = std::mem::take(&mut self.held);
+        self.confirmed = std::mem::take(&mut self.stored);
         self.confirmed.count()
     }
 }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::tail::Tail;
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::peers::grant::SignedGrant;
 use rhio_core::settings::router::{ConsumerPatterns, SharedConsumers};
 use rhio_core::signed::Signatures;
@@ -79,7 +79,7 @@ pub struct Publication {
 }
 
 impl Publication {
-    pub fn new(filter: Filter, stream: String, readers: Readers, stop: CancellationToken) -> Self {
+    pub fn new(filter: Filter, stream: String, readers: AllowedPeers, stop: CancellationToken) -> Self {
         let id = format!("publication:subject:{filter}:{stream}");
         let span = error_span!(parent: None, "publication", publication = %id, %stream, subject = %filter);
         let status = EntryStatus::new(id, format!("publication of '{filter}' from stream '{stream}'"), span);
@@ -102,7 +102,7 @@ impl Publication {
         }
     }
 
-    pub fn set_readers(&self, readers: Readers) {
+    pub fn set_readers(&self, readers: AllowedPeers) {
         if self.access_list.allowed() == readers {
             return;
         }
@@ -121,7 +121,7 @@ impl Publication {
 
     /// Whether more than one node may read it.
     pub fn is_shared(&self) -> bool {
-        !matches!(self.access_list.allowed(), Readers::Listed(keys) if keys.len() <= 1)
+        !matches!(self.access_list.allowed(), AllowedPeers::Listed(keys) if keys.len() <= 1)
     }
 
     pub fn set_max_direct(&self, max: u32) {

@@ -12,7 +12,7 @@ use rhio_core::jetstream::capabilities::WriteOptions;
 use rhio_core::jetstream::outgoing::Outgoing;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::tail::Tail;
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::settings::overlap::SubscriptionScope;
 use rhio_core::settings::router::{ConsumerPatterns, CreateStream, OnMissingMessage, Start, SubscribeSubject};
 use rhio_core::settings::streams::StreamSetting;
@@ -132,7 +132,7 @@ impl Subscription {
             resynced: watch::Sender::default(),
             stop,
             replicas: LogReplicas::default(),
-            access_list: AccessList::new(Readers::Listed(BTreeSet::new())),
+            access_list: AccessList::new(AllowedPeers::Listed(BTreeSet::new())),
             journal: Arc::default(),
             prune_guard: Mutex::default(),
             history: History::default(),
@@ -273,7 +273,8 @@ impl Subscription {
     /// Translates watermarks, the source positions up to which subjects are not written, to local subjects. Adds those
     /// that exclude the subjects of overlapping subscriptions.
     pub fn local_watermarks(&self, watermarks: &[Watermark]) -> Vec<Watermark> {
-        let to_local = |floor: Watermark| Some(Watermark { filter: self.to_local(&floor.filter)?, ..floor });
+        let to_local =
+            |watermark: Watermark| Some(Watermark { filter: self.to_local(&watermark.filter)?, ..watermark });
         watermarks.iter().cloned().chain(self.scope.watermarks()).filter_map(to_local).collect()
     }
 

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_core::mirrors::StreamState;
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::settings::router::{ConsumerPatterns, SharedConsumers};
 use rhio_core::settings::streams::PublishMirror;
 use rhio_replication::runtime::supervisor::Supervised;
@@ -71,7 +71,7 @@ impl Publication {
         let id = format!("publication:mirror:{stream}");
         let span = error_span!(parent: None, "publication", publication = %id, %stream);
         let publication = Self {
-            access_list: AccessList::new(Readers::Listed(Default::default())),
+            access_list: AccessList::new(AllowedPeers::Listed(Default::default())),
             status: EntryStatus::new(id, format!("publication of stream '{stream}' for mirrors"), span),
             stream,
             stop,

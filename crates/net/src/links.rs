@@ -29,7 +29,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use rhio_core::id::PublicKey;
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::peers::limits::{MAX_DISCOVERY_PEERS, MAX_LINKS};
 use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::throttle::Throttle;
@@ -287,9 +287,9 @@ impl Links {
     }
 
     /// The nodes that may learn this node's addresses by gossip.
-    pub fn audience(&self) -> Readers {
+    pub fn audience(&self) -> AllowedPeers {
         let directory = self.inner.directory.read();
-        if directory.admits_any_node { Readers::Anyone } else { Readers::Listed(directory.known()) }
+        if directory.admits_any_node { AllowedPeers::Anyone } else { AllowedPeers::Listed(directory.known()) }
     }
 
     /// Notifies when a connection opens or closes, or when the directory or a discovered address changes.

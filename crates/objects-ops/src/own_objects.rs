@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, anyhow};
 use futures_util::{StreamExt, TryStreamExt};
 use rhio_api::CommandError;
-use rhio_blobs::bucket::{Condition, Labels, Object};
+use rhio_blobs::bucket::{Condition, Object, ObjectMetadata};
 use rhio_core::id::PublicKey;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
@@ -43,32 +43,38 @@ impl<'a> OwnObjects<'a> {
         let body = content.body.map_err(|error| CommandError::unavailable(error.0)).boxed();
         let wrong_size = CommandError::conflict("it is being written; stop the applications that write it");
         let source = Source { body, size: Some(object.size), hash: None, wrong_size };
-        let labels = Labels { attributes: object.attributes.clone(), ..Labels::default() };
-        self.write(&ObjectKey::new(format!("{}{key}", self.kept_under))?, source, &labels, &Condition::None).await
+        let metadata = ObjectMetadata { attributes: object.attributes.clone(), ..ObjectMetadata::default() };
+        self.write(&ObjectKey::new(format!("{}{key}", self.kept_under))?, source, &metadata, &Condition::None).await
     }
 
     /// Downloads a version, preferably from `peer`, and stores it under `key`.
     pub async fn fetch(&self, put: &Put, peer: PublicKey, key: &ObjectKey, condition: &Condition) -> Result<()> {
         let _permit = self.cx.store.upload_permit(Some(put.size)).await.context("rhio is shutting down")?;
-        let labels = Labels { attributes: put.attributes.clone(), ..Labels::default() };
+        let metadata = ObjectMetadata { attributes: put.attributes.clone(), ..ObjectMetadata::default() };
         let (pieces, source) = blob_download::source(put.hash, put.size);
         if put.size == 0 {
             drop(pieces);
             return self
-                .write(key, Source { body: futures_util::stream::empty().boxed(), ..source }, &labels, condition)
+                .write(key, Source { body: futures_util::stream::empty().boxed(), ..source }, &metadata, condition)
                 .await;
         }
         let download = blob_download::start(self.cx, put.hash, peer).await.map_err(anyhow::Error::msg)?;
-        let writing = self.write(key, source, &labels, condition);
+        let writing = self.write(key, source, &metadata, condition);
         let (fed, written) = tokio::join!(blob_download::feed(download, pieces), writing);
         fed.map_err(anyhow::Error::msg).and(written)
     }
 
-    async fn write(&self, key: &ObjectKey, source: Source, labels: &Labels, condition: &Condition) -> Result<()> {
+    async fn write(
+        &self,
+        key: &ObjectKey,
+        source: Source,
+        metadata: &ObjectMetadata,
+        condition: &Condition,
+    ) -> Result<()> {
         let bucket = &self.publication.bucket;
         let meter =
             self.cx.store.transfers.begin(Direction::Import, bucket.name(), key, source.size.unwrap_or(0), None);
-        let storing = upload::store(self.cx, bucket, key, source, labels, condition, &meter);
+        let storing = upload::store(self.cx, bucket, key, source, metadata, condition, &meter);
         Box::pin(storing).await.map_err(|error| anyhow!(error.reason))?;
         meter.done();
         Ok(())

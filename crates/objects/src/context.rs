@@ -10,7 +10,7 @@ use std::time::Duration;
 use p2panda_core::SigningKey;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::object::ObjectKey;
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::settings::patterns::matches;
 use rhio_nats::client::Client;
 use rhio_nats::lease::Lease;
@@ -78,7 +78,7 @@ impl Context {
 /// The patterns that select the published buckets.
 #[derive(Debug, Default)]
 pub struct PublishedPatterns {
-    pub readers: Vec<(String, Readers)>,
+    pub readers: Vec<(String, AllowedPeers)>,
     /// Each bucket that they select has its publication.
     pub is_expanded: bool,
 }

@@ -25,7 +25,7 @@ use rhio_core::log::record::Position;
 use rhio_core::log::total::Total;
 use rhio_core::object::ObjectKey;
 use rhio_core::object::keys::{KeyFilter, KeyPatterns};
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::sources::redirect::DEFAULT_MAX_DIRECT;
 use rhio_core::wire::LogState;
 use rhio_nats::state::LogSubject;
@@ -176,7 +176,11 @@ impl BucketPublication {
     }
 
     /// Also returns the receiver of requests, for the worker.
-    pub fn new(bucket: Arc<dyn Bucket>, readers: Readers, stop: CancellationToken) -> (Self, mpsc::Receiver<Request>) {
+    pub fn new(
+        bucket: Arc<dyn Bucket>,
+        readers: AllowedPeers,
+        stop: CancellationToken,
+    ) -> (Self, mpsc::Receiver<Request>) {
         let (requests, receiver) = mpsc::channel(QUEUE_LEN);
         let name = bucket.name();
         let id = Self::id(name);
@@ -224,7 +228,7 @@ impl BucketPublication {
         self.max_direct.load(Ordering::Relaxed)
     }
 
-    pub fn set_readers(&self, readers: Readers) {
+    pub fn set_readers(&self, readers: AllowedPeers) {
         self.access_list.set_allowed(readers);
         // Wakes the sessions, which check access again.
         self.view.send_modify(|_| ());

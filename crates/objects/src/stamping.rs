@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_blobs::bucket::{BucketError, Condition, Content, Labels};
+use rhio_blobs::bucket::{BucketError, Condition, Content, ObjectMetadata};
 use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
 use rhio_nats::state::subject::StateSubject;
@@ -363,7 +363,9 @@ impl Stamper<'_> {
         let marks = stamp.state.lock().next(now_millis());
         let serial = marks.latest.serial;
         let json = serde_json::to_vec(&marks).map_err(|error| BucketError::Body(error.to_string()))?;
-        bucket.put(&self.key()?, Content::from_bytes(json.into()), &Labels::default(), &Condition::None).await?;
+        bucket
+            .put(&self.key()?, Content::from_bytes(json.into()), &ObjectMetadata::default(), &Condition::None)
+            .await?;
         stamp.state.lock().on_written(marks, began);
         self.cx.state.put_record(&self.subject(), &serial).await?;
         let mut state = stamp.state.lock();

@@ -35,7 +35,7 @@ use rhio_blobs::bucket::Bucket;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::catalog::Put;
 use rhio_core::log::catalog::progress::Progress;
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::settings::router::{Deletes, Fetch, KeyPatterns, SubscribeBucket};
 use rhio_objects_proto::shard::Shard;
 use rhio_objects_proto::subscriber::transfer_plan::{AdmissionCounts, Lag, Selector, TransferPlan, UnconfirmedDeletes};
@@ -178,7 +178,7 @@ impl BucketSubscription {
             deletes_confirmed: Notify::new(),
             catalog_copies: LogReplicas::default(),
             journal: JournalState::default(),
-            access_list: AccessList::new(Readers::Listed(BTreeSet::new())),
+            access_list: AccessList::new(AllowedPeers::Listed(BTreeSet::new())),
             sources: Arc::default(),
             backlog: watch::Sender::default(),
             queries: QueryHandle::default(),

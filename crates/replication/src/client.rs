@@ -75,7 +75,7 @@ pub trait LogConsumer: Send + Sync {
     fn control(&self) -> &Control;
 
     /// This node's stored copies of the author's logs.
-    fn held(&self) -> &LogReplicas;
+    fn stored(&self) -> &LogReplicas;
 
     /// Opens the destination and recovers local state, before any provider is contacted.
     fn prepare(&self) -> impl Future<Output = Result<Self::Recovered, Self::Failure>> + Send;
@@ -302,11 +302,12 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
                 let mut following = pin!(consumer.follow(recovered, &provider, &mut watch));
                 let upstream = Upstream { author: query.author, provider: Some(provider.peer) };
                 // Requests the author's heartbeats, so that a stalled replica cannot pass for an idle author.
-                let monitoring = Box::pin(upstream.monitor(cx, &query.selection, consumer.held(), consumer.control()));
+                let monitoring =
+                    Box::pin(upstream.monitor(cx, &query.selection, consumer.stored(), consumer.control()));
                 tokio::select! {
                     outcome = &mut following => outcome,
                     never = monitoring, if provider.is_replica() => match never {},
-                    () = consumer.held().state_lost() => {
+                    () = consumer.stored().state_lost() => {
                         // The state stream has lost commits. Let the session drain. The next attempt refetches them.
                         stream::close(&provider.connection, CloseCode::Done);
                         following.await
@@ -320,7 +321,7 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
         };
         let Err(failure) = outcome;
         if Self::may_be_fork(&failure) {
-            for replica in self.consumer.held().all() {
+            for replica in self.consumer.stored().all() {
                 check_fork(&self.cx, self.consumer.entry().status(), &provider, &replica, None).await;
             }
         }

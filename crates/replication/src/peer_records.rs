@@ -71,7 +71,7 @@ async fn load(state: &StateStore, discovery: &PeerRecordTable) -> Result<Stored,
 #[cfg(test)]
 mod tests {
     use p2panda_core::SigningKey;
-    use rhio_core::peers::access::Readers;
+    use rhio_core::peers::access::AllowedPeers;
     use rhio_core::peers::record::PeerRecord;
 
     use super::*;
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn an_unchanged_record_is_rewritten_once_a_day() {
         let at = |version, port: u16| {
-            let record = PeerRecord::new(version, &Readers::Anyone, [0; 16], &[([10, 0, 0, 1], port).into()]);
+            let record = PeerRecord::new(version, &AllowedPeers::Anyone, [0; 16], &[([10, 0, 0, 1], port).into()]);
             Arc::new(SignedPeerRecord::sign(&SigningKey::from_bytes(&[1; 32]), record))
         };
         let stored = at(1, 1);

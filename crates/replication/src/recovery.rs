@@ -83,10 +83,10 @@ pub async fn request_proof(cx: &Context, connection: &Connection, log: LogId, se
     reclaim::shown(cx.me, log, seq, &mut reader).await
 }
 
-/// Requests an own log's first operation, which has no predecessor (`held`). `None` if the subscriber returns none.
+/// Requests an own log's first operation, which has no predecessor (`previous`). `None` if the subscriber returns none.
 pub async fn first_operation(cx: &Context, connection: Connection, log: LogId) -> Option<Operation> {
     let mut reader = RecoverySource::new(connection);
-    if !reader.ask(Pull { log, next: OpSeq(0), held: None, want: Want::Settle }).await {
+    if !reader.ask(Pull { log, next: OpSeq(0), previous: None, want: Want::Settle }).await {
         return None;
     }
     let Some(ReplicaResponse::Operation(raw)) = reader.next().await else { return None };

@@ -62,7 +62,7 @@ pub struct LogRequest {
     /// The first missing operation.
     pub next: OpSeq,
     /// The hash of the operation before that.
-    pub held: Option<OpHash>,
+    pub previous: Option<OpHash>,
 }
 
 pub struct EncodedBatch {
@@ -193,7 +193,7 @@ pub async fn serve(
 ) -> Result<(), SessionError> {
     let Incoming { peer, writer, reader, connection } = incoming;
     let peer = *peer;
-    let session = match open_session(cx, source, request.next, request.held).await? {
+    let session = match open_session(cx, source, request.next, request.previous).await? {
         Ok(session) => session,
         Err(mismatch) => {
             if source.is_author() {
@@ -215,16 +215,16 @@ pub async fn serve(
     }
 }
 
-/// Opens a session if the subscriber's replica is a prefix of the log. It ends before `next`, with the hash `held`.
+/// Opens a session if the subscriber's replica is a prefix of the log. It ends before `next`, with the hash `previous`.
 async fn open_session(
     cx: &Context,
     source: &impl ServedLog,
     next: OpSeq,
-    held: Option<OpHash>,
+    previous: Option<OpHash>,
 ) -> Result<Result<Session, Mismatch>, SessionError> {
     let head = source.head(&mut source.watch()).map_err(SessionError::Refused)?;
     let before = hash_before(cx, source, head, next).await?;
-    Ok(Session::open((next, held), head, before))
+    Ok(Session::open((next, previous), head, before))
 }
 
 /// Handles a subscriber that reports operations that the author lacks. Recovery stops the log for all readers, so it

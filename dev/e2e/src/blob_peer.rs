@@ -11,7 +11,7 @@ use iroh::endpoint::{RecvStream, SendStream, VarInt};
 use p2panda_core::SigningKey;
 use parking_lot::Mutex;
 use rhio_blobs::bucket::folder::FolderRoot;
-use rhio_blobs::bucket::{Bucket, Condition, Content, Labels};
+use rhio_blobs::bucket::{Bucket, Condition, Content, ObjectMetadata};
 use rhio_blobs::chunks;
 use rhio_blobs::hashing::Hasher;
 use rhio_blobs::outboard::OutboardStore;
@@ -147,7 +147,8 @@ impl Blob {
         let bucket = FolderRoot::open(&files).bucket("bucket").expect("a bucket");
         let key = ObjectKey::new("blob").expect("a key");
         let content = Content::from_bytes(data.clone().into());
-        let written = bucket.put(&key, content, &Labels::default(), &Condition::None).await.expect("it is stored");
+        let written =
+            bucket.put(&key, content, &ObjectMetadata::default(), &Condition::None).await.expect("it is stored");
         let source = BlobLocation { bucket: Arc::new(bucket), key, etag: written.what, content: None, outboard };
         Self { data, hash: hashed.hash, source, _folder: folder }
     }

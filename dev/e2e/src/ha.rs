@@ -1,4 +1,4 @@
-//! Sites with several replicas, and the faults that hit them.
+//! Sites with several instances, and the faults that hit them.
 
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use testkit::{Cluster, Gate, Node, Rhio, RhioConfig, eventually};
 /// The timeout for a failover, far above its budget.
 pub const FAILOVER: Duration = Duration::from_secs(90);
 
-/// What happens to a replica.
+/// What happens to an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     /// SIGKILL.
@@ -23,7 +23,7 @@ pub enum Fault {
 }
 
 /// One process of a site, with its own route to NATS.
-pub struct Replica {
+pub struct Instance {
     /// The process.
     pub rhio: Rhio,
     /// One for each NATS server.
@@ -32,7 +32,7 @@ pub struct Replica {
     fault: Option<Fault>,
 }
 
-impl Deref for Replica {
+impl Deref for Instance {
     type Target = Rhio;
 
     fn deref(&self) -> &Rhio {
@@ -40,13 +40,13 @@ impl Deref for Replica {
     }
 }
 
-impl DerefMut for Replica {
+impl DerefMut for Instance {
     fn deref_mut(&mut self) -> &mut Rhio {
         &mut self.rhio
     }
 }
 
-impl Replica {
+impl Instance {
     /// Starts the process and waits until it has a role.
     pub async fn start(&mut self) {
         self.fault = None;
@@ -98,11 +98,11 @@ impl Replica {
     }
 }
 
-/// A cluster whose node runs as replicas. It dereferences to the cluster, whose own `rhio` is the template: it has the key and
+/// A cluster whose node runs as instances. It dereferences to the cluster, whose own `rhio` is the template: it has the key and
 /// the configuration without `ha`, and does not run.
 pub struct Site {
     /// First, so that they are dropped before their servers.
-    pub replicas: Vec<Replica>,
+    pub replicas: Vec<Instance>,
     /// The servers and the template.
     pub cluster: Cluster,
 }
@@ -130,12 +130,12 @@ impl Site {
                 config.nats_endpoint = addresses.join(",");
                 config.extra.push_str("\nha: { enabled: true }\n");
             });
-            replicas.push(Replica { rhio: builder.build(), gates, fault: Some(Fault::Terminate) });
+            replicas.push(Instance { rhio: builder.build(), gates, fault: Some(Fault::Terminate) });
         }
         Self { replicas, cluster }
     }
 
-    /// Makes a peer's configuration list the addresses of all replicas for this site.
+    /// Makes a peer's configuration list the addresses of all instances for this site.
     pub fn list_in(&self, peer: &mut RhioConfig) {
         let public_key = self.rhio.public_key();
         peer.nodes.retain(|node| node.public_key != public_key);
@@ -143,21 +143,21 @@ impl Site {
         peer.nodes.push(Node { public_key, endpoints });
     }
 
-    /// Rewrites the configuration file of every replica.
+    /// Rewrites the configuration file of every instance.
     pub fn configure(&mut self, change: impl Fn(&mut RhioConfig)) {
         self.replicas.iter_mut().for_each(|replica| replica.rewrite_config(&change));
     }
 
-    /// Starts all replicas together. Returns the leader.
+    /// Starts all instances together. Returns the leader.
     pub async fn start(&mut self) -> usize {
-        futures_util::future::join_all(self.replicas.iter_mut().map(Replica::start)).await;
+        futures_util::future::join_all(self.replicas.iter_mut().map(Instance::start)).await;
         self.leader().await
     }
 
-    /// Waits until exactly one of the replicas without a fault is the leader.
+    /// Waits until exactly one of the instances without a fault is the leader.
     pub async fn leader(&self) -> usize {
         eventually!(FAILOVER, format!("one leader at {}", self.rhio.name()), {
-            match self.healthy(Replica::is_leader)[..] {
+            match self.healthy(Instance::is_leader)[..] {
                 [leader] => Ok(leader),
                 ref leaders => Err(format!("the leaders are {leaders:?}")),
             }
@@ -167,15 +167,15 @@ impl Site {
     /// Waits for a leader, and returns one of its standbys.
     pub async fn standby(&self) -> usize {
         self.leader().await;
-        eventually!(FAILOVER, "a standby", self.healthy(Replica::is_standby).first().copied())
+        eventually!(FAILOVER, "a standby", self.healthy(Instance::is_standby).first().copied())
     }
 
-    /// How many terms have started, over all replicas and restarts.
+    /// How many terms have started, over all instances and restarts.
     pub fn elections(&self) -> usize {
         self.replicas.iter().flat_map(|replica| replica.logs()).filter(|line| line.code() == "leader_elected").count()
     }
 
-    fn healthy(&self, has_role: fn(&Replica) -> bool) -> Vec<usize> {
+    fn healthy(&self, has_role: fn(&Instance) -> bool) -> Vec<usize> {
         let matches = |index: &usize| self.replicas[*index].fault.is_none() && has_role(&self.replicas[*index]);
         (0..self.replicas.len()).filter(matches).collect()
     }
@@ -187,7 +187,7 @@ impl Site {
         (old, self.leader().await)
     }
 
-    /// Ends all faults and stops all replicas. Fails the test on an unclean exit or an unexpected log line.
+    /// Ends all faults and stops all instances. Fails the test on an unclean exit or an unexpected log line.
     pub async fn finish(self) {
         let Self { mut replicas, cluster } = self;
         for replica in &mut replicas {
@@ -195,8 +195,8 @@ impl Site {
                 replica.recover().await;
             }
         }
-        let finish = |replica: Replica| async move {
-            let Replica { rhio, gates: _gates, .. } = replica;
+        let finish = |replica: Instance| async move {
+            let Instance { rhio, gates: _gates, .. } = replica;
             rhio.finish().await;
         };
         futures_util::future::join_all(replicas.into_iter().map(finish)).await;
@@ -204,7 +204,7 @@ impl Site {
     }
 }
 
-/// Turns one of two configured clusters into a site whose replicas the other lists.
+/// Turns one of two configured clusters into a site whose instances the other lists.
 pub async fn site(cluster: Cluster, count: usize, peer: &mut Cluster) -> Site {
     let site = Site::new(cluster, count).await;
     peer.rhio.rewrite_config(|config| site.list_in(config));
@@ -212,7 +212,7 @@ pub async fn site(cluster: Cluster, count: usize, peer: &mut Cluster) -> Site {
     site
 }
 
-/// Turns two configured clusters into sites that list each other's replicas.
+/// Turns two configured clusters into sites that list each other's instances.
 pub async fn sites(pair: (Cluster, Cluster), count: usize) -> (Site, Site) {
     let (a, b) = pair;
     let (mut a, mut b) = tokio::join!(Site::new(a, count), Site::new(b, count));
@@ -236,7 +236,7 @@ pub async fn assert_replicated(load: Running, source: &Cluster, destination: &Cl
     source.check("S", ">", destination, "S").await.until_clean(FAILOVER).await.assert_clean();
 }
 
-/// Runs an author and a subscriber without `ha`. Under load, starts a replica beside each, and asserts that it takes
+/// Runs an author and a subscriber without `ha`. Under load, starts an instance beside each, and asserts that it takes
 /// over only when the old process has stopped.
 pub async fn upgrade_to_replicas(pair: (Cluster, Cluster)) {
     let (mut a, mut b) = sites(pair, 1).await;

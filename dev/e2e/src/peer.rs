@@ -110,7 +110,7 @@ pub async fn watch(connection: &Connection, filter: &str) -> (FrameWriter, Frame
 pub fn pull(state: &LogState) -> Frame {
     let filter = state.descriptor.filter().expect("messages").clone();
     let want = Want::Messages { filter, watermarks: Vec::new() };
-    Frame::Pull(Pull { log: state.descriptor.id(), next: Default::default(), held: None, want })
+    Frame::Pull(Pull { log: state.descriptor.id(), next: Default::default(), previous: None, want })
 }
 
 /// A log that a test signs itself.

@@ -429,9 +429,9 @@ impl Request {
             let name = name.to_ascii_lowercase();
             (name.starts_with("x-amz-meta-") || name == "content-type").then(|| (name, value.trim().to_owned()))
         };
-        let labels: Vec<_> = self.headers.iter().filter_map(label).collect();
-        let labels: Vec<_> = labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        bucket.put_with(key, content, &labels).await;
+        let metadata: Vec<_> = self.headers.iter().filter_map(label).collect();
+        let metadata: Vec<_> = metadata.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        bucket.put_with(key, content, &metadata).await;
         let (headers, _) = bucket.head(key).await.expect("it is there");
         headers["etag"].clone()
     }

@@ -17,7 +17,7 @@ use rhio_core::log::record::CanonicalRecord;
 use rhio_core::log::tail::SignedBatch;
 use rhio_core::log::total::Total;
 use rhio_core::object::{Attributes, ObjectKey};
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, SignedGrant};
 use rhio_core::wire::{Batch, CloseCode, Frame, LogState, Pull, Want, Watermark};
 
@@ -59,13 +59,13 @@ fn worlds() -> impl Iterator<Item = World> {
     })
 }
 
-fn sealed() -> impl Iterator<Item = SignedBatch> {
+fn signed() -> impl Iterator<Item = SignedBatch> {
     worlds().flat_map(|world| world.log)
 }
 
 /// Every operation of the seeds that the author signed.
 pub fn signed_operations() -> Vec<Bytes> {
-    let made = sealed().map(|sealed| sealed.operation.raw().clone());
+    let made = signed().map(|signed| signed.operation.raw().clone());
     made.chain(OPERATIONS.map(|text| Bytes::from(unhex(text)))).collect()
 }
 
@@ -80,14 +80,14 @@ pub fn operations() -> Vec<Vec<u8>> {
 }
 
 pub fn bodies() -> Vec<Vec<u8>> {
-    sealed().map(|sealed| sealed.operation.body().encode().to_vec()).chain(catalogs()).collect()
+    signed().map(|signed| signed.operation.body().encode().to_vec()).chain(catalogs()).collect()
 }
 
 pub fn records() -> Vec<Vec<u8>> {
     let block =
         b"NATS/1.0\r\nNats-Msg-Id: 1\r\na: 1\r\na: \r\nb:x y\r\nx-rhio-Source: v\r\nnats-expected-stream: S\r\n\r\n";
     let rich = CanonicalRecord::encode("a.b.c", block, &[7; 40]).expect("a record");
-    let all = sealed().flat_map(|sealed| sealed.records).map(|record| record.record);
+    let all = signed().flat_map(|signed| signed.records).map(|record| record.record);
     let mut seeds: Vec<_> = all.map(|record| record.as_bytes().to_vec()).collect();
     // Several behind one another, as in a batch.
     seeds.push(seeds.concat());
@@ -101,7 +101,7 @@ pub fn charters() -> Vec<Vec<u8>> {
     let charter = |log: LogDescriptor| {
         let created = log.source().map_or(0, |source| source.created);
         let terms = LogTerms { epoch: log.epoch, created, closed: Some(None), trimmed: Default::default() };
-        let readers = Readers::Listed([log.author].into());
+        let readers = AllowedPeers::Listed([log.author].into());
         let admission = Admission::of(&readers, [3; 16]);
         Grant { offer: Offer::of(&log), version: 1, until: 2, admission, logs: vec![terms; 2] }
     };
@@ -160,7 +160,7 @@ pub fn descriptors() -> Vec<Vec<u8>> {
 
 pub fn commits() -> Vec<Vec<u8>> {
     let commit = |world: World| {
-        let operations = world.log.iter().map(|sealed| sealed.operation.raw().clone()).collect();
+        let operations = world.log.iter().map(|signed| signed.operation.raw().clone()).collect();
         Commit { local: LocalSeq(7), gone: 1, operations, omissions: Vec::new() }.encode().to_vec()
     };
     let small = Commit {
@@ -217,9 +217,9 @@ pub fn progresses() -> Vec<Vec<u8>> {
 
 pub fn frames() -> Vec<Vec<u8>> {
     let vectors = FRAMES.lines().filter_map(|line| line.split_once(' ')).map(|(_, text)| unhex(text));
-    let batches = sealed().map(|sealed| {
-        let slots = sealed.records.iter().map(|record| applier::present(&record.record)).collect();
-        Frame::Batch(Batch { operation: sealed.operation.raw().clone(), slots, omission: None })
+    let batches = signed().map(|signed| {
+        let slots = signed.records.iter().map(|record| applier::present(&record.record)).collect();
+        Frame::Batch(Batch { operation: signed.operation.raw().clone(), slots, omission: None })
     });
     let others = worlds().flat_map(|world| {
         let tail = world.tail(world.log.len());
@@ -233,12 +233,12 @@ pub fn frames() -> Vec<Vec<u8>> {
             consumed: false,
             settled: None,
         };
-        let floor = Watermark { filter: world.filter.clone(), through: tail.through };
+        let watermark = Watermark { filter: world.filter.clone(), through: tail.through };
         let pull = Pull {
             log: world.descriptor.id(),
             next: tail.head.map_or_else(Default::default, |head| head.seq.next()),
-            held: tail.head.map(|head| head.hash),
-            want: Want::Messages { filter: world.filter.clone(), watermarks: vec![floor.clone(), floor] },
+            previous: tail.head.map(|head| head.hash),
+            want: Want::Messages { filter: world.filter.clone(), watermarks: vec![watermark.clone(), watermark] },
         };
         let refused = Frame::Refused { code: CloseCode::Unavailable, reason: "later, später".to_owned() };
         [Frame::Logs(vec![state; 2]), Frame::Pull(pull), refused]

@@ -90,20 +90,20 @@ fn send(u: &mut Unstructured<'_>, world: &World, asked: &Asked, session: &mut Se
         Step::Log(seq) => seq,
     };
     assert_eq!(seq, session.next());
-    let sealed = world.at(seq).expect("what is to be sent is there");
-    let there = source(u, &sealed.records)?;
+    let signed = world.at(seq).expect("what is to be sent is there");
+    let there = source(u, &signed.records)?;
     let selection = Selection::new(asked.filter.clone(), asked.watermarks.clone(), &world.filter);
-    let selected = selection.select(&sealed.operation, &there);
+    let selected = selection.select(&signed.operation, &there);
     session.sent(seq);
     assert_eq!(session.next(), seq.next());
-    let entries = sealed.operation.records();
+    let entries = signed.operation.records();
     assert_eq!(selected.len(), entries.len());
     for (entry, selected) in entries.iter().zip(selected) {
         let Selected::Record(index) = selected else { continue };
         let record = &there[index];
         assert_eq!(record.position, entry.position, "another message was sent in place of the record");
         assert!(asked.filter.matches(record.record.subject()) || asked.filter.covers(&world.filter));
-        let held = asked.watermarks.iter().any(|floor| floor.holds(entry.position, record.record.subject()));
+        let held = asked.watermarks.iter().any(|watermark| watermark.holds(entry.position, record.record.subject()));
         assert!(!held, "a record that the subscriber has was sent");
     }
     Ok(())

@@ -51,11 +51,11 @@ pub fn record(u: &mut Unstructured<'_>, log_filter: &Filter) -> Result<Canonical
 /// Some floors.
 pub fn watermarks(u: &mut Unstructured<'_>) -> Result<Vec<Watermark>> {
     let count = u.int_in_range(0..=2u8)?;
-    let floor = |u: &mut Unstructured<'_>| {
+    let watermark = |u: &mut Unstructured<'_>| {
         let through = Position { seq: SourceSeq(u.int_in_range(0..=12)?), time: u.int_in_range(0..=80)? };
         Ok(Watermark { filter: filter(u)?, through })
     };
-    (0..count).map(|_| floor(u)).collect()
+    (0..count).map(|_| watermark(u)).collect()
 }
 
 /// An honest author's log.
@@ -116,7 +116,7 @@ impl World {
 
     /// Whether this is a head of the log's.
     pub fn holds(&self, head: Head) -> bool {
-        self.at(head.seq).is_some_and(|sealed| sealed.operation.head() == head)
+        self.at(head.seq).is_some_and(|signed| signed.operation.head() == head)
     }
 
     fn place(&self, seq: OpSeq) -> Option<usize> {
@@ -125,22 +125,22 @@ impl World {
 
     /// Where the author's stream has the records.
     pub fn positions(&self) -> impl Iterator<Item = Position> {
-        self.log.iter().flat_map(|sealed| &sealed.records).map(|record| record.position)
+        self.log.iter().flat_map(|signed| &signed.records).map(|record| record.position)
     }
 
     /// The last operation.
     pub fn head(&self) -> Option<Head> {
-        self.log.last().map(|sealed| sealed.operation.head())
+        self.log.last().map(|signed| signed.operation.head())
     }
 
     /// The hash of the operation before this one.
     pub fn hash_before(&self, next: OpSeq) -> Option<OpHash> {
         let before = OpSeq(next.0.checked_sub(1)?);
-        self.at(before).map(|sealed| sealed.operation.hash())
+        self.at(before).map(|signed| signed.operation.hash())
     }
 
     /// Whether the author signed these bytes.
     pub fn signed(&self, operation: &Operation) -> bool {
-        self.log.iter().any(|sealed| sealed.operation.raw() == operation.raw())
+        self.log.iter().any(|signed| signed.operation.raw() == operation.raw())
     }
 }

@@ -14,7 +14,7 @@ pub enum Broken {
     /// The subscriber does not check that its stream still holds what the last commit says.
     SkipPresence,
     /// The subscriber keeps to itself what it has from earlier logs.
-    IgnoreFloors,
+    IgnoreWatermarks,
     /// The author appends without compare-and-set.
     NoCompareAndSet,
     /// The author lets an operation out before the state stream has it.
@@ -22,7 +22,7 @@ pub enum Broken {
     /// The author goes on behind the end that it sees, without asking its readers.
     SkipRecall,
     /// The author takes messages again that its log has.
-    SealAgain,
+    SignAgain,
     /// The author sends what its stream has under a number, without a look whether that is what it has signed.
     SendAnything,
     /// The author serves revoked subscribers.
@@ -139,7 +139,7 @@ pub enum Broken {
     SkipLeaderGate,
     /// A stream counts as truncated without a majority's confirmation.
     SkipQuorum,
-    /// The subscriber does not look for twins.
+    /// The subscriber does not look for existing copies.
     SkipComparison,
     /// The subscriber does not check whether its comparison covers a batch.
     SkipGuard,

@@ -33,7 +33,7 @@ pub struct Faults {
     /// A process is killed and started again.
     pub mean_kill: u64,
     /// A second process with the same key runs for a while.
-    pub mean_twin: u64,
+    pub mean_copy: u64,
     /// The connections of a process to NATS break.
     pub mean_blip: u64,
     /// NATS is killed and started again; nothing is lost.
@@ -237,7 +237,7 @@ pub struct Config {
     pub destination: Destination,
     /// The leader changes, if the streams are replicated.
     pub cluster: Option<Cluster>,
-    /// Subscribers look for twins and peaks only in runs that have one.
+    /// Subscribers look for existing copies and peaks only in runs that have one.
     pub discontinuity: Option<Discontinuity>,
     /// The rule that is broken.
     pub broken: Option<Broken>,

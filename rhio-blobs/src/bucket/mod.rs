@@ -1,6 +1,6 @@
 //! The [`Bucket`] trait and its types, with implementations for S3-compatible servers and for folders.
 //!
-//! The node that publishes an object is its author. When rhio writes a replicated object, it stores [`Labels`] with it:
+//! The node that publishes an object is its author. When rhio writes a replicated object, it stores [`ObjectMetadata`] with it:
 //! the author's metadata and tags, and an [`Origin`] that distinguishes the object from one that an application wrote.
 
 pub mod folder;
@@ -258,7 +258,7 @@ pub struct Origin {
 
 /// The metadata and tags to write with an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Labels {
+pub struct ObjectMetadata {
     /// The replicated content headers, user metadata and tags.
     pub attributes: Attributes,
     /// `None` if the object is not a replica, as when a user adds it to this node's own bucket with `rhio put`.
@@ -266,13 +266,13 @@ pub struct Labels {
     /// The modification time at the source, in milliseconds since the Unix epoch. Used if the attributes have none.
     pub modified: Option<u64>,
     /// The expected ETag on a server whose ETags are MD5s, if it is known. A streamed PUT sends it as `Content-MD5`.
-    pub name: Option<Etag>,
+    pub etag: Option<Etag>,
     /// A guess at that ETag. It is not sent, but the write counts as verified if the server returns it.
-    pub likely_name: Option<Etag>,
+    pub likely_etag: Option<Etag>,
 }
 
-impl Labels {
-    /// The labels of a replicated object. `hash` and `author` are 64 hex digits each.
+impl ObjectMetadata {
+    /// The metadata of a replicated object. `hash` and `author` are 64 hex digits each.
     pub fn of_author(attributes: Attributes, hash: String, author: String) -> Self {
         let origin = Some(Origin { hash, author, attributes: attributes.digest() });
         Self { attributes, origin, ..Self::default() }
@@ -429,7 +429,7 @@ pub struct Limits {
     /// The maximum size of a single copy.
     pub max_copy: u64,
     /// Content up to this size is buffered in memory during a write. Larger content is streamed.
-    pub held: u64,
+    pub max_buffered: u64,
 }
 
 /// How a bucket's server has behaved so far. `None` means that no request has shown it yet.
@@ -544,7 +544,7 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         &self,
         key: &ObjectKey,
         content: Content,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError>;
 
@@ -553,14 +553,19 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         &self,
         source: (&ObjectKey, &Etag),
         key: &ObjectKey,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError>;
 
-    /// Adopts an object that an application wrote and that equals the replicated one: stores these labels on this
+    /// Adopts an object that an application wrote and that equals the replicated one: stores this metadata on this
     /// version, and flags it as adopted until it is written again.
-    async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
-        self.copy((key, version), key, labels, &Condition::Is(version.clone())).await
+    async fn adopt(
+        &self,
+        key: &ObjectKey,
+        version: &Etag,
+        metadata: &ObjectMetadata,
+    ) -> Result<Written<Etag>, BucketError> {
+        self.copy((key, version), key, metadata, &Condition::Is(version.clone())).await
     }
 
     /// Whether an object has the flag of [`Bucket::adopt`].
@@ -633,11 +638,16 @@ pub trait Bucket: Send + Sync + fmt::Debug {
     }
 
     /// Creates a multipart upload.
-    async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError>;
+    async fn begin(&self, key: &ObjectKey, metadata: &ObjectMetadata) -> Result<Upload, BucketError>;
 
     /// Like [`Bucket::begin`], for parts of at most `part_size` bytes. That may allow a faster checksum.
-    async fn begin_sized(&self, key: &ObjectKey, labels: &Labels, _part_size: u64) -> Result<Upload, BucketError> {
-        self.begin(key, labels).await
+    async fn begin_sized(
+        &self,
+        key: &ObjectKey,
+        metadata: &ObjectMetadata,
+        _part_size: u64,
+    ) -> Result<Upload, BucketError> {
+        self.begin(key, metadata).await
     }
 
     /// Preallocates space for a whole upload, if the bucket can, so that a full disk is detected early.

@@ -24,7 +24,7 @@ const SUSPICION: Duration = Duration::from_secs(2);
 /// How long a candidate listens for broadcast renewals before it leads without a record.
 const LISTEN: Duration = Duration::from_secs(3);
 
-/// The lease. Missing fields have defaults, so that replicas of different releases read each other's records.
+/// The lease. Missing fields have defaults, so that instances of different releases read each other's records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Record {
@@ -67,7 +67,7 @@ impl Record {
 /// What a standby does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StandbyDecision {
-    /// Another replica holds the lease, or may.
+    /// Another instance holds the lease, or may.
     Wait,
     /// A process without a lease has this key.
     WaitForUnleased,
@@ -154,7 +154,7 @@ impl Standby {
         !(self.is_probed || self.has_seen_activity) || self.responded.is_some_and(|at| now < at + EXPIRY)
     }
 
-    /// The replica that holds an unexpired lease, unless it is known to have stopped.
+    /// The instance that holds an unexpired lease, unless it is known to have stopped.
     pub fn leader(&self, now: Duration) -> Option<&Record> {
         // This process has bound that socket, so the leader has lost it.
         let is_replaced = |holder: &Record| !holder.socket_id.is_empty() && holder.socket_id == self.me.socket_id;

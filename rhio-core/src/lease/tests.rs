@@ -116,8 +116,8 @@ fn the_leaders_own_response_does_not_delay_a_handover() {
     assert_eq!(standby.decide(at(1)), acquire(11, 4, false));
 }
 
-/// A replica of the model, with at most one write in flight.
-struct Replica {
+/// An instance of the model, with at most one write in flight.
+struct Instance {
     standby: Standby,
     record: Record,
     seq: u64,
@@ -131,7 +131,7 @@ struct Replica {
 fn terms_never_overlap_however_replicas_freeze() {
     for seed in 0..200 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let mut replicas = ["a", "b", "c"].map(|id| Replica {
+        let mut replicas = ["a", "b", "c"].map(|id| Instance {
             standby: Standby::after_term(record(id, 0)),
             record: record(id, 0),
             seq: 0,

@@ -39,18 +39,18 @@ pub struct Session {
 }
 
 impl Session {
-    /// Opens a session at `next`. `held` is the subscriber's hash of the preceding operation, and `before` is the log's
+    /// Opens a session at `next`. `previous` is the subscriber's hash of the preceding operation, and `before` is the log's
     /// (`None` if there is none or it is pruned). `head` is the log's last durable operation.
     ///
     /// # Errors
     /// When the subscriber's copy is not a prefix of this log.
     pub fn open(start: (OpSeq, Option<OpHash>), head: Option<Head>, before: Option<OpHash>) -> Result<Self, Mismatch> {
-        let (next, held) = start;
+        let (next, previous) = start;
         let end = head.map_or(OpSeq(0), |head| head.seq.next());
         if next > end {
             return Err(Mismatch::Behind);
         }
-        if let (Some(ours), Some(theirs)) = (before, held)
+        if let (Some(ours), Some(theirs)) = (before, previous)
             && ours != theirs
         {
             return Err(Mismatch::Diverged);
@@ -112,8 +112,8 @@ mod tests {
         Head { seq: OpSeq(seq), hash: OpHash::from_bytes([seq as u8; 32]) }
     }
 
-    fn pull(next: u64, held: Option<u8>) -> (OpSeq, Option<OpHash>) {
-        (OpSeq(next), held.map(|fill| OpHash::from_bytes([fill; 32])))
+    fn pull(next: u64, previous: Option<u8>) -> (OpSeq, Option<OpHash>) {
+        (OpSeq(next), previous.map(|fill| OpHash::from_bytes([fill; 32])))
     }
 
     #[test]

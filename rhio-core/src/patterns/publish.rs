@@ -7,7 +7,7 @@ use super::facts::{Context, Input, LocalStream, Record, StreamKind};
 use super::listing::{MAX_SOURCES, MAX_SUBJECT_BYTES, MAX_SUBJECTS, Source, SourceKind, subject_bytes};
 use super::mirrors;
 use super::report::{Outcome, Reason, Report};
-use crate::peers::access::{Access, Readers};
+use crate::peers::access::{Access, AllowedPeers};
 use crate::settings::patterns::{is_bucket_name, matches};
 use crate::settings::router::{PeerRef, PublishBucket, PublishStreams, PublishSubject, SharedConsumers};
 use crate::settings::streams::is_jetstream_name;
@@ -86,7 +86,7 @@ fn warn_of_other_readers(cx: &Context, expansion: &mut Expansion) {
     let mirrored = &expansion.published_mirrors;
     let has_readers = |name: &String| {
         published.iter().any(|it| it.stream == *name && it.allow.as_ref().is_none_or(|allow| !allow.is_empty()))
-            || mirrored.get(name).is_some_and(|it| it.readers != Readers::Listed(BTreeSet::new()))
+            || mirrored.get(name).is_some_and(|it| it.readers != AllowedPeers::Listed(BTreeSet::new()))
     };
     let reports = expansion.reports.iter_mut().filter(|report| report.section == STREAMS);
     for (entry, report) in cx.configured.publish.streams.iter().zip(reports) {

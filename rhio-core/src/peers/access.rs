@@ -25,14 +25,14 @@ impl Access {
 
 /// The nodes that may read a publication.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Readers {
+pub enum AllowedPeers {
     /// Every node of the network.
     Anyone,
     /// These nodes.
     Listed(BTreeSet<PublicKey>),
 }
 
-impl Readers {
+impl AllowedPeers {
     /// The readers that either admits.
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
@@ -72,12 +72,12 @@ mod tests {
     #[test]
     fn an_allow_list_overrides_the_node_default() {
         let known = BTreeSet::from([key(1)]);
-        assert!(!Readers::of(Access::OnlyPeer, &known, None).admit(&key(1)));
-        assert!(Readers::of(Access::Known, &known, None).admit(&key(1)));
-        assert!(!Readers::of(Access::Known, &known, None).admit(&key(2)));
-        assert!(Readers::of(Access::Open, &known, None).admit(&key(2)));
-        assert!(!Readers::of(Access::Open, &known, Some(&[key(3)])).admit(&key(1)));
-        assert!(Readers::of(Access::Known, &known, Some(&[key(3)])).admit(&key(3)));
-        assert!(!Readers::of(Access::Open, &known, Some(&[])).admit(&key(1)));
+        assert!(!AllowedPeers::of(Access::OnlyPeer, &known, None).admit(&key(1)));
+        assert!(AllowedPeers::of(Access::Known, &known, None).admit(&key(1)));
+        assert!(!AllowedPeers::of(Access::Known, &known, None).admit(&key(2)));
+        assert!(AllowedPeers::of(Access::Open, &known, None).admit(&key(2)));
+        assert!(!AllowedPeers::of(Access::Open, &known, Some(&[key(3)])).admit(&key(1)));
+        assert!(AllowedPeers::of(Access::Known, &known, Some(&[key(3)])).admit(&key(3)));
+        assert!(!AllowedPeers::of(Access::Open, &known, Some(&[])).admit(&key(1)));
     }
 }

@@ -189,7 +189,7 @@ mod tests {
     use p2panda_core::SigningKey;
 
     use super::*;
-    use crate::peers::access::Readers;
+    use crate::peers::access::AllowedPeers;
     use crate::peers::record::PeerRecord;
 
     const NOW: u64 = 2 * PEER_RECORD_TTL_MS;
@@ -204,7 +204,7 @@ mod tests {
 
     /// A record of `node` with one address, which lists the peers in `knows`.
     fn signed_record(node: u8, version: u64, port: u16, knows: &[u8]) -> SignedPeerRecord {
-        let known = Readers::Listed(keys(knows));
+        let known = AllowedPeers::Listed(keys(knows));
         let record = PeerRecord::new(version, &known, [9; 16], &[([10, 0, 0, node], port).into()]);
         SignedPeerRecord::sign(&SigningKey::from_bytes(&[node; 32]), record)
     }

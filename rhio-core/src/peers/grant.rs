@@ -31,7 +31,7 @@ use crate::id::{LogId, OpSeq, PublicKey, SourceSeq};
 use crate::log::descriptor::{About, Kind, LogDescriptor, MAX_STREAM_NAME_LEN, Source, read_bucket};
 use crate::log::operation::Head;
 use crate::log::watch::{Interest, LogState};
-use crate::peers::access::Readers;
+use crate::peers::access::AllowedPeers;
 use crate::statement::{Signed, Statement};
 use crate::subject::{Filter, MAX_SUBJECT_LEN};
 
@@ -210,10 +210,10 @@ impl fmt::Display for Offer {
 
 impl Admission {
     /// Converts an access rule to its hashed form. Use a fresh `salt` each time.
-    pub fn of(readers: &Readers, salt: [u8; 16]) -> Self {
+    pub fn of(readers: &AllowedPeers, salt: [u8; 16]) -> Self {
         match readers {
-            Readers::Anyone => Self::Anyone,
-            Readers::Listed(keys) => {
+            AllowedPeers::Anyone => Self::Anyone,
+            AllowedPeers::Listed(keys) => {
                 let mut marks: Vec<_> = keys.iter().map(|key| hash_key(&salt, key)).collect();
                 marks.sort_unstable();
                 marks.dedup();
@@ -232,11 +232,11 @@ impl Admission {
     }
 
     /// Whether `readers` still allows every node that this admits.
-    pub fn is_kept_by(&self, readers: &Readers) -> bool {
+    pub fn is_kept_by(&self, readers: &AllowedPeers) -> bool {
         match (self, readers) {
-            (_, Readers::Anyone) => true,
-            (Self::Anyone, Readers::Listed(_)) => false,
-            (Self::Marked { salt, marks }, Readers::Listed(keys)) => {
+            (_, AllowedPeers::Anyone) => true,
+            (Self::Anyone, AllowedPeers::Listed(_)) => false,
+            (Self::Marked { salt, marks }, AllowedPeers::Listed(keys)) => {
                 let kept: BTreeSet<SaltedKeyHash> = keys.iter().map(|key| hash_key(salt, key)).collect();
                 marks.iter().all(|key_hash| kept.contains(key_hash))
             }
@@ -244,7 +244,7 @@ impl Admission {
     }
 
     /// Whether this is the hashed form of exactly `readers`.
-    pub fn is_of(&self, readers: &Readers) -> bool {
+    pub fn is_of(&self, readers: &AllowedPeers) -> bool {
         let salt = match self {
             Self::Anyone => [0; 16],
             Self::Marked { salt, .. } => *salt,
@@ -404,16 +404,16 @@ pub fn listed(grants: &[&SignedGrant], reported: &[LogState]) -> Vec<LogState> {
     let logs = grants.iter().flat_map(|grant| grant.statement().logs.iter().map(move |terms| (grant, terms)));
     let state = |(grant, terms): (&&SignedGrant, &LogTerms)| {
         let descriptor = grant.statement().descriptor(grant.by(), terms);
-        let held = reported.iter().find(|state| state.descriptor == descriptor);
+        let stored = reported.iter().find(|state| state.descriptor == descriptor);
         LogState {
             closed: terms.closed.is_some(),
-            head: terms.closed.unwrap_or(held.and_then(|state| state.head)),
-            through: held.map_or_else(Default::default, |state| state.through),
-            total: held.map_or_else(Default::default, |state| state.total),
+            head: terms.closed.unwrap_or(stored.and_then(|state| state.head)),
+            through: stored.map_or_else(Default::default, |state| state.through),
+            total: stored.map_or_else(Default::default, |state| state.total),
             pending: None,
             descriptor,
             consumed: false,
-            settled: held.and_then(|state| state.settled.clone()),
+            settled: stored.and_then(|state| state.settled.clone()),
         }
     };
     logs.map(state).collect()

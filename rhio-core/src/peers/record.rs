@@ -16,7 +16,7 @@ use bytes::{BufMut, BytesMut};
 
 use crate::codec::{DecodeError, Decoder, bounded};
 use crate::id::PublicKey;
-use crate::peers::access::Readers;
+use crate::peers::access::AllowedPeers;
 use crate::peers::grant::Admission;
 use crate::statement::{Signed, Statement};
 
@@ -65,7 +65,7 @@ pub(crate) fn usable(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
 
 impl PeerRecord {
     /// Creates a record, truncated to the limits and without unusable addresses. Use a fresh `salt` each time.
-    pub fn new(version: u64, known: &Readers, salt: [u8; 16], addresses: &[SocketAddr]) -> Self {
+    pub fn new(version: u64, known: &AllowedPeers, salt: [u8; 16], addresses: &[SocketAddr]) -> Self {
         let mut acquaintances = Admission::of(known, salt);
         if let Admission::Marked { marks, .. } = &mut acquaintances {
             marks.truncate(MAX_AUDIENCE);
@@ -145,8 +145,8 @@ mod tests {
         SigningKey::from_bytes(&[fill; 32])
     }
 
-    fn listed(keys: &[u8]) -> Readers {
-        Readers::Listed(keys.iter().map(|fill| key(*fill).verifying_key().into()).collect())
+    fn listed(keys: &[u8]) -> AllowedPeers {
+        AllowedPeers::Listed(keys.iter().map(|fill| key(*fill).verifying_key().into()).collect())
     }
 
     fn addresses(texts: &[&str]) -> Vec<SocketAddr> {
@@ -156,8 +156,10 @@ mod tests {
     #[test]
     fn encoding_matches_the_vectors_and_round_trips() {
         let both = addresses(&["192.0.2.7:9102", "[2001:db8::1]:9103"]);
-        let all =
-            [PeerRecord::new(5, &listed(&[2, 3]), [7; 16], &both), PeerRecord::new(6, &Readers::Anyone, [0; 16], &[])];
+        let all = [
+            PeerRecord::new(5, &listed(&[2, 3]), [7; 16], &both),
+            PeerRecord::new(6, &AllowedPeers::Anyone, [0; 16], &[]),
+        ];
         let signed = all.map(|record| SignedPeerRecord::sign(&key(1), record));
         let lines: Vec<_> = signed.iter().map(|signed| hex::encode(signed.raw())).collect();
         assert_eq!(lines.join("\n"), include_str!("../../tests/vectors/whereabouts.txt").trim());
@@ -171,7 +173,7 @@ mod tests {
         let unusable = ["0.0.0.0:1", "[::]:1", "224.0.0.251:1", "255.255.255.255:1", "[fe80::1]:1", "10.0.0.1:0"];
         let good = ["10.0.0.1:1", "127.0.0.1:1", "[::ffff:10.0.0.1]:1", "[fd00::1]:1"];
         let all = [&unusable[..], &good[..]].concat();
-        let record = PeerRecord::new(1, &Readers::Anyone, [0; 16], &addresses(&all));
+        let record = PeerRecord::new(1, &AllowedPeers::Anyone, [0; 16], &addresses(&all));
         assert_eq!(record.addresses, addresses(&["10.0.0.1:1", "127.0.0.1:1", "[fd00::1]:1"]), "deduplicated");
         for address in addresses(&unusable) {
             let mut out = BytesMut::new();
@@ -184,7 +186,7 @@ mod tests {
         #[test]
         fn addresses_are_truncated_to_the_limit(known in 0usize..3, is_open: bool, count in 0u16..40) {
             let keys: Vec<u8> = (1..=known as u8).collect();
-            let known = if is_open { Readers::Anyone } else { listed(&keys) };
+            let known = if is_open { AllowedPeers::Anyone } else { listed(&keys) };
             let all: Vec<SocketAddr> = (1..=count).map(|port| ([10, 0, 0, 1], port).into()).collect();
             let signed = SignedPeerRecord::sign(&key(1), PeerRecord::new(1, &known, [0; 16], &all));
             let read = SignedPeerRecord::read(signed.raw().clone()).unwrap();

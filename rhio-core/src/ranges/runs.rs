@@ -17,15 +17,15 @@ impl Runs {
 
     pub fn insert(&mut self, first: u64, mut last: u64) {
         // Absorbs the touching ranges, highest first, until one can be extended in place.
-        while let Some((&held_first, held_last)) = self.0.range_mut(..=last.saturating_add(1)).next_back()
-            && held_last.saturating_add(1) >= first
+        while let Some((&run_first, run_last)) = self.0.range_mut(..=last.saturating_add(1)).next_back()
+            && run_last.saturating_add(1) >= first
         {
-            last = last.max(*held_last);
-            if held_first <= first {
-                *held_last = last;
+            last = last.max(*run_last);
+            if run_first <= first {
+                *run_last = last;
                 return;
             }
-            self.0.remove(&held_first);
+            self.0.remove(&run_first);
         }
         self.0.insert(first, last);
     }
@@ -33,20 +33,20 @@ impl Runs {
     /// Returns whether any of the numbers was present.
     pub fn remove(&mut self, first: u64, last: u64) -> bool {
         let mut was_present = false;
-        while let Some((&held_first, held_last)) = self.0.range_mut(..=last).next_back()
-            && *held_last >= first
+        while let Some((&run_first, run_last)) = self.0.range_mut(..=last).next_back()
+            && *run_last >= first
         {
             was_present = true;
-            let rest = *held_last;
-            if held_first < first {
-                *held_last = first - 1;
+            let rest = *run_last;
+            if run_first < first {
+                *run_last = first - 1;
             } else {
-                self.0.remove(&held_first);
+                self.0.remove(&run_first);
             }
             if last < rest {
                 self.0.insert(last + 1, rest);
             }
-            if held_first <= first {
+            if run_first <= first {
                 break;
             }
         }

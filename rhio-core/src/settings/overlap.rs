@@ -150,8 +150,9 @@ mod tests {
             let scopes = of(&entries);
             for subject in ["a", "a.a", "a.b", "b.a", "b.b", "a.a.a", "b.a.b"] {
                 let wanted: Vec<_> = scopes.iter().filter(|scope| scope.filter.matches(subject)).collect();
-                let writers =
-                    wanted.iter().filter(|scope| !scope.watermarks().any(|floor| floor.filter.matches(subject)));
+                let writers = wanted
+                    .iter()
+                    .filter(|scope| !scope.watermarks().any(|watermark| watermark.filter.matches(subject)));
                 assert_eq!(writers.count(), wanted.len().min(1), "{subject} in {entries:?}");
             }
             for (index, scope) in scopes.iter().enumerate() {

@@ -12,7 +12,7 @@ use crate::id::PublicKey;
 pub use crate::jetstream::capabilities::WriteOptions;
 pub use crate::object::deletes::Deletes;
 pub use crate::object::keys::{KeyFilter, KeyPatterns};
-use crate::peers::access::{Access, Readers};
+use crate::peers::access::{Access, AllowedPeers};
 use crate::secret::Secret;
 use crate::settings::overlap;
 pub use crate::settings::overlap::Conflict;
@@ -64,10 +64,10 @@ pub struct DesiredEntries {
 
 impl DesiredEntries {
     /// The peers that may read a publication. Names that are not among `nodes` are ignored.
-    pub fn readers(&self, nodes: &[Node], allow: Option<&[PeerRef]>) -> Readers {
+    pub fn readers(&self, nodes: &[Node], allow: Option<&[PeerRef]>) -> AllowedPeers {
         let allow: Option<Vec<PublicKey>> =
             allow.map(|peers| peers.iter().filter_map(|peer| peer.resolve(nodes)).collect());
-        Readers::of(self.access, &nodes.iter().map(|node| node.public_key).collect(), allow.as_deref())
+        AllowedPeers::of(self.access, &nodes.iter().map(|node| node.public_key).collect(), allow.as_deref())
     }
 
     pub fn has_stream_patterns(&self) -> bool {

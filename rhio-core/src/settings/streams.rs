@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::patterns::matches;
 use crate::id::PublicKey;
-use crate::peers::access::Readers;
+use crate::peers::access::AllowedPeers;
 use crate::subject::Filter;
 
 /// Selects durable consumers by name. `*` matches any run of characters.
@@ -35,15 +35,15 @@ impl ConsumerPatterns {
 /// The durable consumers that a publication's subscribers may follow. Several entries can publish one stream, and each
 /// shares its consumers only with the peers that it allows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SharedConsumers(Vec<(Readers, ConsumerPatterns)>);
+pub struct SharedConsumers(Vec<(AllowedPeers, ConsumerPatterns)>);
 
 impl SharedConsumers {
     /// For the only entry of a publication: shared with whoever may read it.
     pub fn with_all_readers(patterns: ConsumerPatterns) -> Self {
-        Self::with(Readers::Anyone, patterns)
+        Self::with(AllowedPeers::Anyone, patterns)
     }
 
-    pub fn with(readers: Readers, patterns: ConsumerPatterns) -> Self {
+    pub fn with(readers: AllowedPeers, patterns: ConsumerPatterns) -> Self {
         Self(if patterns.is_empty() { Vec::new() } else { vec![(readers, patterns)] })
     }
 
@@ -56,7 +56,7 @@ impl SharedConsumers {
     }
 
     /// The patterns of the entries whose readers are selected.
-    pub fn patterns(&self, is_selected: impl Fn(&Readers) -> bool) -> ConsumerPatterns {
+    pub fn patterns(&self, is_selected: impl Fn(&AllowedPeers) -> bool) -> ConsumerPatterns {
         let selected = self.0.iter().filter(|(readers, _)| is_selected(readers));
         ConsumerPatterns(selected.flat_map(|(_, patterns)| patterns.0.iter().cloned()).collect())
     }
@@ -87,7 +87,7 @@ pub struct PublishMirror {
     /// The name of the entry that it was expanded from.
     pub pattern: String,
     pub stream: String,
-    pub readers: Readers,
+    pub readers: AllowedPeers,
     pub consumers: SharedConsumers,
 }
 

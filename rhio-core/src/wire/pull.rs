@@ -73,7 +73,7 @@ pub struct Pull {
     /// The first operation to send.
     pub next: OpSeq,
     /// The hash of the operation before `next`, if there is one.
-    pub held: Option<OpHash>,
+    pub previous: Option<OpHash>,
     /// The requested data.
     pub want: Want,
 }
@@ -107,7 +107,7 @@ impl Pull {
     pub(super) fn put(&self, out: &mut BytesMut) {
         out.put_slice(self.log.as_bytes());
         out.put_u64(self.next.0);
-        put_hash(out, self.held);
+        put_hash(out, self.previous);
         match &self.want {
             Want::Messages { filter, watermarks } => {
                 out.put_u8(Kind::Messages.byte());
@@ -127,7 +127,7 @@ impl Pull {
     pub(super) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         let log = LogId::from_bytes(reader.array32("log")?);
         let next = OpSeq(reader.u64("next operation")?);
-        let held = read_hash(reader)?;
+        let previous = read_hash(reader)?;
         let want = reader.u8("kind of pull")?;
         let want = match Kind::ALL.into_iter().find(|kind| kind.byte() == want) {
             Some(Kind::Messages) => read_messages(reader)?,
@@ -135,7 +135,7 @@ impl Pull {
             None if want == RECOVERY => Want::Settle,
             None => return Err(DecodeError::UnknownKind("kind of pull")),
         };
-        Ok(Self { log, next, held, want })
+        Ok(Self { log, next, previous, want })
     }
 }
 

@@ -78,8 +78,8 @@ pub async fn take_back<H: RemoteReplica, L: OwnLog>(
     log: &mut L,
 ) -> Result<ReclaimOutcome, L::Error> {
     let mut chain = Chain::new(descriptor.author, descriptor.id(), descriptor.kind()).at(tail.head, tail.total);
-    let held = chain.head().map(|head| head.hash);
-    let pull = Pull { log: chain.log(), next: chain.next(), held, want: Want::Settle };
+    let previous = chain.head().map(|head| head.hash);
+    let pull = Pull { log: chain.log(), next: chain.next(), previous, want: Want::Settle };
     if !replica.ask(pull).await {
         return Ok(ReclaimOutcome::Silent);
     }
@@ -104,7 +104,7 @@ pub async fn take_back<H: RemoteReplica, L: OwnLog>(
 /// Asks a subscriber to prove that it has operation `seq`, and returns the head of the operation that it sends. `None`
 /// if it sends none, or one that the author has not signed for this log.
 pub async fn shown<H: RemoteReplica>(author: PublicKey, log: LogId, seq: OpSeq, replica: &mut H) -> Option<Head> {
-    if !replica.ask(Pull { log, next: seq, held: None, want: Want::Settle }).await {
+    if !replica.ask(Pull { log, next: seq, previous: None, want: Want::Settle }).await {
         return None;
     }
     let Some(ReplicaResponse::Operation(raw)) = replica.next().await else { return None };

@@ -17,11 +17,11 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
-use super::instance::Clients;
+use super::instance::Instance;
 use super::nats::{self, Connection};
 use super::reload_health::ReloadHealth;
-use super::replica::Replica;
 use super::revision::{self, Change, Revision, Update};
+use super::services::Clients;
 use super::{collections, patterns, summary};
 use crate::status::checks::{self, Dependencies, Subject};
 use crate::status::overview::Overview;
@@ -67,8 +67,8 @@ struct Plan {
 impl Node {
     /// Waits for NATS, always with the latest settings. The router does not run yet.
     /// Fails if the configuration that the process started with names a file that cannot be used.
-    pub async fn connect(replica: &Replica, updates: &mut watch::Receiver<Update>) -> Result<Self> {
-        let overview = Arc::clone(&replica.host.overview);
+    pub async fn connect(instance: &Instance, updates: &mut watch::Receiver<Update>) -> Result<Self> {
+        let overview = Arc::clone(&instance.host.overview);
         let mut applied = updates.borrow().revision.clone();
         let (traces, export) = export(&overview, &applied.config)
             .map_err(|reason| anyhow!("cannot export traces: {reason}; check the 'tracing' section"))?;
@@ -90,7 +90,7 @@ impl Node {
             applied.take_nats(&revision);
             summary::expect(checks, &revision.config);
             tokio::select! {
-                nats = Connection::wait_for(&revision.config.nats, me, replica.id(), checks, why.is_none()) => break nats?,
+                nats = Connection::wait_for(&revision.config.nats, me, instance.id(), checks, why.is_none()) => break nats?,
                 Ok(()) = updates.changed() => {}
             }
         };
@@ -100,7 +100,7 @@ impl Node {
     /// Starts the replica, and follows every further revision and change of role.
     pub async fn follow(
         &mut self,
-        replica: &mut Replica,
+        instance: &mut Instance,
         mut updates: watch::Receiver<Update>,
         health: &ReloadHealth,
     ) -> Result<!> {
@@ -109,8 +109,8 @@ impl Node {
             let plan = tokio::select! {
                 plan = self.plan(revision) => plan,
                 Ok(()) = updates.changed() => continue,
-                () = replica.changed() => {
-                    replica.sync(&self.applied.config, &self.clients).await?;
+                () = instance.changed() => {
+                    instance.sync(&self.applied.config, &self.clients).await?;
                     continue;
                 }
             };
@@ -118,13 +118,13 @@ impl Node {
             let is_change = plan.revision != self.applied;
             let pending = plan.pending.clone();
             if is_starting || is_change {
-                self.apply(replica, plan).await?;
+                self.apply(instance, plan).await?;
             }
             health.pending(&pending);
             // Set last, so that a client that sees the revision also sees its entries and pending changes.
             self.overview.reload.set_revision(self.applied.config.revision.clone());
             if is_starting {
-                replica.await_service().await;
+                instance.await_service().await;
                 info!(code = "running", "rhio is running");
             }
             match why {
@@ -139,7 +139,7 @@ impl Node {
                 tokio::select! {
                     Ok(()) = updates.changed() => break,
                     () = tokio::time::sleep_until(retry), if !pending.is_empty() => break,
-                    () = replica.changed() => replica.sync(&self.applied.config, &self.clients).await?,
+                    () = instance.changed() => instance.sync(&self.applied.config, &self.clients).await?,
                 }
             }
         }
@@ -225,19 +225,19 @@ impl Node {
 
     async fn apply(
         &mut self,
-        replica: &mut Replica,
+        instance: &mut Instance,
         Plan { revision, nats, buckets, tracing, .. }: Plan,
     ) -> Result<()> {
         let replaces_nats = matches!(nats, Step::Replace(_));
         let restarts =
             replaces_nats || matches!(buckets, Step::Replace(_)) || self.applied.has_other_router_settings(&revision);
-        if restarts && replica.is_leading() {
+        if restarts && instance.is_leading() {
             info!(code = "router_restarting", "restarting replication to apply new settings; peers reconnect");
         }
         if replaces_nats {
-            replica.leave().await;
+            instance.leave().await;
         } else if restarts {
-            replica.stop_router().await;
+            instance.stop_router().await;
         }
         self.applied = revision;
         let config = &self.applied.config;
@@ -248,7 +248,7 @@ impl Node {
                 info!(code = "nats_credentials_rotated", "using the new NATS credentials for new connections");
             }
             Step::Replace(new) => {
-                nats::adopt(&new.client, replica.id());
+                nats::adopt(&new.client, instance.id());
                 let old = std::mem::replace(&mut self.clients.nats, new);
                 tokio::spawn(async move { flush(&old).await });
             }
@@ -266,7 +266,7 @@ impl Node {
             tokio::spawn(std::mem::replace(&mut self.export, export).shutdown());
         }
         summary::expect(&self.overview.checks, config);
-        replica.sync(config, &self.clients).await?;
+        instance.sync(config, &self.clients).await?;
         if restarts || self.checks.is_none() {
             let Connection { client, state, .. } = self.clients.nats.clone();
             let poll_interval = config.s3.as_ref().and_then(|s3| s3.poll_interval);

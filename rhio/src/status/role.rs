@@ -1,10 +1,10 @@
-//! This process's role among the replicas of its node.
+//! This process's role among the instances of its node.
 
 use rhio_api::model::Role;
 use rhio_nats::lease::Lease;
 use tokio::sync::watch;
 
-/// The replica that holds the lease.
+/// The instance that holds the lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leader {
     /// Its host name.

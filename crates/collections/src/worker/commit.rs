@@ -240,7 +240,7 @@ impl Session {
         let mut results = match written {
             Ok(results) => results,
             Err(error) => {
-                self.held.extend(applied.writes);
+                self.buffered.extend(applied.writes);
                 return Err(abort(writes, queue, error.into()));
             }
         };
@@ -254,7 +254,7 @@ impl Session {
             Ok(()) => self.apply_appended(writes, deltas, appended, queue).await?,
             Err(fault) if appended.iter().all(Result::is_ok) => {
                 self.collection.report(|status| status.writes += appended.len() as u64);
-                self.held.extend(writes);
+                self.buffered.extend(writes);
                 return Err(fault);
             }
             Err(fault) => return Err(abort(writes, queue, fault)),

@@ -86,7 +86,7 @@ pub(crate) async fn run(
         author: Author::new(key),
         requests,
         writes: VecDeque::new(),
-        held: Vec::new(),
+        buffered: Vec::new(),
         reads: VecDeque::new(),
         barriers: Vec::new(),
         stop: stop.clone(),
@@ -101,7 +101,7 @@ pub(crate) async fn run(
         () = Box::pin(worker.supervise()) => {}
         () = deadline => {}
     }
-    worker.held.drain(..).for_each(InFlight::reply);
+    worker.buffered.drain(..).for_each(InFlight::reply);
 }
 
 /// What outlives a session. Requests wait here, so those that a fault interrupts are served by the next session.
@@ -112,7 +112,7 @@ struct Worker {
     requests: mpsc::UnboundedReceiver<Request>,
     writes: VecDeque<Pending>,
     /// Durable writes whose replies wait for one attempt to open a session, which writes their KV keys.
-    held: Vec<InFlight>,
+    buffered: Vec<InFlight>,
     reads: VecDeque<QueuedRead>,
     barriers: Vec<(Barrier, OwnedSemaphorePermit)>,
     stop: CancellationToken,
@@ -126,12 +126,12 @@ impl Worker {
         loop {
             let opening = Session::open(&self.collection, &mut self.spec, &mut self.carryover);
             let Some(opened) = self.stop.run_until_cancelled(opening).await else { return };
-            self.held.drain(..).for_each(InFlight::reply);
+            self.buffered.drain(..).for_each(InFlight::reply);
             let was_ready = opened.is_ok();
             let outcome = match opened {
                 Ok(mut session) => {
                     let outcome = self.serve(&mut session).await;
-                    self.held.append(&mut session.held);
+                    self.buffered.append(&mut session.buffered);
                     session.close_pipeline(outcome.as_ref().err(), &mut self.writes, &mut self.author).await;
                     self.carryover.progress = Some(session.progress);
                     outcome

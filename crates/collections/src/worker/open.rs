@@ -154,7 +154,7 @@ impl Session {
             purge: Purge::default(),
             planned: None,
             applied: None,
-            held: Vec::new(),
+            buffered: Vec::new(),
             trust_until: None,
             account_free_bytes: None,
             progress,

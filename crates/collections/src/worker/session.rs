@@ -76,7 +76,7 @@ pub(super) struct Session {
     /// The batch of writes whose KV keys are not written yet.
     pub(super) applied: Option<Applied>,
     /// Durable writes whose KV keys a failed step has left to the next session.
-    pub(super) held: Vec<InFlight>,
+    pub(super) buffered: Vec<InFlight>,
     /// Under concurrent load, batches skip the check of the delta stream until this time.
     pub(super) trust_until: Option<Instant>,
     /// What the account's limit still admits, and when to ask again.

@@ -118,9 +118,9 @@ impl BacklogDifference {
     /// [is identical](BacklogScan::is_identical), the result is exact only if the source has located each message.
     pub fn of(scan: &BacklogScan, backlog: Backlog) -> Option<Self> {
         // A duplicate takes the place of a missing message.
-        let is_hidden = scan.held >= backlog.count && backlog.checksum.is_some_and(|it| it != scan.checksum);
-        let missing = backlog.count.saturating_sub(scan.held);
-        let duplicates = if is_hidden { scan.held - backlog.count } else { 0 };
+        let is_hidden = scan.stored >= backlog.count && backlog.checksum.is_some_and(|it| it != scan.checksum);
+        let missing = backlog.count.saturating_sub(scan.stored);
+        let duplicates = if is_hidden { scan.stored - backlog.count } else { 0 };
         scan.is_complete().then_some(Self {
             skipped: missing.saturating_add(scan.drilled).max(u64::from(is_hidden && duplicates == 0)),
             replayed: scan.replayed + duplicates,
@@ -164,14 +164,14 @@ mod tests {
             scan
         };
         let backlog = Backlog { count: 2, checksum: Some(scan(&[11, 14]).checksum) };
-        for (held, expected) in [
+        for (stored, expected) in [
             (&[14, 11][..], difference(0, 0)),
             (&[12, 13], difference(1, 0)),
             (&[11, 11], difference(1, 0)),
             (&[11, 14, 14], difference(0, 1)),
         ] {
-            assert_eq!(scan(held).is_identical(backlog), expected.holds(), "{held:?}");
-            assert_eq!(BacklogDifference::of(&scan(held), backlog), Some(expected), "{held:?}");
+            assert_eq!(scan(stored).is_identical(backlog), expected.holds(), "{stored:?}");
+            assert_eq!(BacklogDifference::of(&scan(stored), backlog), Some(expected), "{stored:?}");
         }
     }
 

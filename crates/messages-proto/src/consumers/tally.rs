@@ -42,7 +42,7 @@ pub struct BacklogScan {
     /// The local sequence up to which this site has acknowledged the messages that the source lacks.
     pub base: u64,
     /// Messages of the source's backlog that it would deliver.
-    pub held: u64,
+    pub stored: u64,
     /// Their source sequences.
     pub checksum: Checksum,
     /// Messages that it would deliver although the source has acknowledged or removed them.
@@ -88,12 +88,12 @@ impl BacklogScan {
     /// Whether it has found exactly the source's messages. Equal counts alone do not show that: messages that the source
     /// has removed since it sent them can hide as many missing ones.
     pub fn is_identical(&self, backlog: Backlog) -> bool {
-        self.held == backlog.count && backlog.checksum == Some(self.checksum)
+        self.stored == backlog.count && backlog.checksum == Some(self.checksum)
     }
 
     /// Whether no message of the source's backlog can be missing, whichever they are.
     pub fn covers(&self, backlog: Backlog) -> bool {
-        backlog.count == 0 || self.held == self.through.saturating_sub(self.floor)
+        backlog.count == 0 || self.stored == self.through.saturating_sub(self.floor)
     }
 
     /// Whether its counts are final.
@@ -133,7 +133,7 @@ impl DestinationVisitor for BacklogScan {
             _ if is_newer => {}
             Location::At(source) if source > self.floor && (source > self.delivered || self.in_flight > 0) => {
                 self.in_flight -= u64::from(source <= self.delivered);
-                self.held += 1;
+                self.stored += 1;
                 self.checksum.insert(source);
             }
             Location::Dropped => {

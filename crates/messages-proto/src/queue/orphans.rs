@@ -24,10 +24,10 @@ impl OrphanDetector {
         Self { last: ConsumerCounts::default(), quiet_polls: 0, backoff: MIN_QUIET_POLLS }
     }
 
-    /// Whether to request a redelivery. `held`: the deliveries that the ledger has.
-    pub fn poll(&mut self, counts: ConsumerCounts, held: usize) -> bool {
+    /// Whether to request a redelivery. `tracked`: the deliveries that the ledger has.
+    pub fn poll(&mut self, counts: ConsumerCounts, tracked: usize) -> bool {
         let is_quiet = std::mem::replace(&mut self.last, counts) == counts;
-        let has_orphans = counts.ack_pending > held;
+        let has_orphans = counts.ack_pending > tracked;
         if is_quiet && !has_orphans {
             self.backoff = MIN_QUIET_POLLS;
         }
@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn redelivery_repeats_with_backoff_until_the_counts_agree() {
         let (mut detector, counts) = (OrphanDetector::new(), ConsumerCounts { deliveries: 9, ack_pending: 7 });
-        let mut due = |polls, held| (0..polls).filter(|_| detector.poll(counts, held)).collect::<Vec<u32>>();
+        let mut due = |polls, tracked| (0..polls).filter(|_| detector.poll(counts, tracked)).collect::<Vec<u32>>();
         assert_eq!(due(200, 6), [2, 6, 14, 30, 62, 126, 190]);
         assert_eq!(due(200, 7), [0; 0], "these wait for a subscriber");
         assert_eq!(due(3, 0), [1]);

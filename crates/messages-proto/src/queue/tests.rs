@@ -27,8 +27,8 @@ fn key() -> SigningKey {
 
 fn wanted(filter: &str, watermark: Option<u64>) -> RequestedPayloads {
     let filter = Filter::parse(filter).unwrap();
-    let floor = watermark.map(|seq| Watermark { filter: filter.clone(), through: at(seq) });
-    RequestedPayloads::new(&filter, floor.as_slice()).unwrap()
+    let watermark = watermark.map(|seq| Watermark { filter: filter.clone(), through: at(seq) });
+    RequestedPayloads::new(&filter, watermark.as_slice()).unwrap()
 }
 
 fn nothing_sent() -> Sent {

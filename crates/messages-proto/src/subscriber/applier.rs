@@ -159,7 +159,7 @@ impl Applier {
         Pull {
             log: self.chain.log(),
             next: self.chain.next(),
-            held: self.chain.head().map(|head| head.hash),
+            previous: self.chain.head().map(|head| head.hash),
             want: Want::Messages { filter: self.filter.clone(), watermarks: self.watermarks.clone() },
         }
     }

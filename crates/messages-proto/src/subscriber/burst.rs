@@ -51,7 +51,7 @@ pub trait Target {
 
     /// Which of `records` were stored after `after` and up to `end`, in destination order, including those since
     /// evicted by a per-subject limit. Other records may precede them.
-    fn held(
+    fn present(
         &mut self,
         records: &[Outgoing],
         after: LocalSeq,
@@ -144,13 +144,16 @@ async fn outcome_from_stream<T: Target>(
             // An assigned but unstored sequence is in flight, or was lost with the leader, in which case `given` goes
             // back.
             Some(end) if end.stored >= end.given => {
-                let held = target.held(rest, last, end.given).await?;
-                let in_order =
-                    rest.iter().map(|record| record.position).zip(&held).all(|(wanted, (found, _))| wanted == *found);
-                if !in_order || held.len() > rest.len() {
+                let present = target.present(rest, last, end.given).await?;
+                let in_order = rest
+                    .iter()
+                    .map(|record| record.position)
+                    .zip(&present)
+                    .all(|(wanted, (found, _))| wanted == *found);
+                if !in_order || present.len() > rest.len() {
                     return Err(OutOfOrder.into());
                 }
-                return Ok((stored + held.len(), held.last().map_or(last, |(_, local)| *local)));
+                return Ok((stored + present.len(), present.last().map_or(last, |(_, local)| *local)));
             }
             _ => target.rest().await?,
         }

@@ -332,8 +332,8 @@ where
     let mut watermarks = others.watermarks;
     let own = descriptor.filter().filter(|_| cursor.head.is_some());
     let own = own.map(|filter| Watermark { filter: filter.clone(), through: cursor.through });
-    let mut held: Vec<Watermark> = watermarks.iter().cloned().chain(own).collect();
-    let ahead = retire_covered(inherited, &held, cursor.local).await?;
+    let mut stored: Vec<Watermark> = watermarks.iter().cloned().chain(own).collect();
+    let ahead = retire_covered(inherited, &stored, cursor.local).await?;
     // Each writer's uncommitted records follow its own checkpoint, so scan from the earliest.
     let ends = ahead.iter().map(|copy| copy.reconciled.cursor.local);
     let after = ends.clone().chain(has_begun.then_some(cursor.local)).min().unwrap_or_default();
@@ -341,8 +341,8 @@ where
     let inherited_watermarks = ahead.iter().map(|copy| copy.watermark.clone());
     watermarks.extend(inherited_watermarks.clone());
     // An earlier subscription may have committed far past this checkpoint. Exclude those records from the scan.
-    held.extend(inherited_watermarks);
-    let committed = if ahead.is_empty() { &[][..] } else { &held };
+    stored.extend(inherited_watermarks);
+    let committed = if ahead.is_empty() { &[][..] } else { &stored };
     let (mut found, first) = find(local, descriptor, after, committed, interrupted).await?;
     // A message that an application republished is no evidence of expiry.
     let is_new = |position: &Position| *position != cursor.through && !is_before(*position, cursor.through);
@@ -371,9 +371,9 @@ where
         watermarks.push(Watermark { filter: filter.clone(), through });
         found.presumed_start = is_reset.then_some(first);
     }
-    if let Some(start) = early_start(local, descriptor, &all, &held, after).await? {
+    if let Some(start) = early_start(local, descriptor, &all, &stored, after).await? {
         // The records before these are known to be missing, so nothing is presumed from this scan.
-        let (with_early, _) = local.find(descriptor, start, &held).await?;
+        let (with_early, _) = local.find(descriptor, start, &stored).await?;
         if with_early.records.front().is_some_and(|first| first.local <= after) {
             found = with_early.without_deletes();
         }
@@ -386,12 +386,12 @@ where
     Ok(ResumePoint { cursor, state_seq: reconciled.state_seq, found, watermarks, bygone })
 }
 
-/// Where uncommitted records may start that a late write has left before `after`. `held` covers the committed ones.
+/// Where uncommitted records may start that a late write has left before `after`. `stored` covers the committed ones.
 async fn early_start<L: LocalStream>(
     local: &L,
     descriptor: &LogDescriptor,
     all: &[LogDescriptor],
-    held: &[Watermark],
+    stored: &[Watermark],
     after: LocalSeq,
 ) -> Result<Option<LocalSeq>, L::Error> {
     let mut filters = Vec::new();
@@ -399,7 +399,8 @@ async fn early_start<L: LocalStream>(
     for log in all.iter().filter(|log| after.0 > 0 && log.same_origin(descriptor) && log.overlaps(descriptor)) {
         let Some(filter) = log.filter().filter(|filter| !filters.contains(filter)) else { continue };
         filters.push(filter);
-        let is_committed = |last| held.iter().any(|held| held.filter.covers(filter) && !is_before(held.through, last));
+        let is_committed =
+            |last| stored.iter().any(|stored| stored.filter.covers(filter) && !is_before(stored.through, last));
         let ranges = local.early_records(log).await?.into_iter().filter(|early| !is_committed(early.last));
         start = ranges.map(|early| early.after).fold(start, LocalSeq::min);
     }

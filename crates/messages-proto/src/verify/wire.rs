@@ -138,7 +138,7 @@ impl Response {
             }
             Self::Checked(messages) => {
                 out.put_u8(3);
-                put_list(&mut out, messages, |out, held| put_held(out, held.as_ref()));
+                put_list(&mut out, messages, |out, stored| put_stored(out, stored.as_ref()));
             }
             Self::Present(keys) => {
                 out.put_u8(4);
@@ -154,7 +154,7 @@ impl Response {
             0 => Self::Refused,
             1 => Self::Recreated,
             2 => Self::Page(input.varint("through")?, read_list(input, MAX_PAGE, read_listed)?),
-            3 => Self::Checked(read_list(input, MAX_BATCH, read_held)?),
+            3 => Self::Checked(read_list(input, MAX_BATCH, read_stored)?),
             4 => Self::Present(read_list(input, MAX_BATCH, |input| input.flag("flag"))?),
             _ => return Err(DecodeError::Invalid("response")),
         };
@@ -176,16 +176,16 @@ fn read_listed(input: &mut Decoder) -> Result<FingerprintEntry, DecodeError> {
     Ok(FingerprintEntry { seq, position, fingerprint: input.u64("fingerprint")? })
 }
 
-fn put_held(out: &mut Vec<u8>, held: Option<&PublishedMessage>) {
-    out.put_u8(held.is_some().into());
-    if let Some(held) = held {
-        out.put_u64(held.time);
-        out.put_u8(held.is_tombstone.into());
-        put_bytes16(out, &held.subject);
+fn put_stored(out: &mut Vec<u8>, stored: Option<&PublishedMessage>) {
+    out.put_u8(stored.is_some().into());
+    if let Some(stored) = stored {
+        out.put_u64(stored.time);
+        out.put_u8(stored.is_tombstone.into());
+        put_bytes16(out, &stored.subject);
     }
 }
 
-fn read_held(input: &mut Decoder) -> Result<Option<PublishedMessage>, DecodeError> {
+fn read_stored(input: &mut Decoder) -> Result<Option<PublishedMessage>, DecodeError> {
     if !input.flag("flag")? {
         return Ok(None);
     }

@@ -231,8 +231,9 @@ impl<'a> Scanner<'a> {
 /// messages reuses their sequences and starts a new signed log. So the messages of earlier logs are not comparable, and
 /// none is once a later log has replaced a `live` one, that is, one which was open in the snapshot.
 fn comparable_after(subscription: &Subscription, incarnation: &str, live: &[LogId]) -> u64 {
-    let held = subscription.replicas.all().into_iter().filter(|held| held.descriptor.incarnation() == incarnation);
-    let (current, others): (Vec<_>, Vec<_>) = held.partition(|held| live.contains(&held.log));
+    let stored =
+        subscription.replicas.all().into_iter().filter(|stored| stored.descriptor.incarnation() == incarnation);
+    let (current, others): (Vec<_>, Vec<_>) = stored.partition(|stored| live.contains(&stored.log));
     let is_replaced = others.iter().any(|other| {
         current.iter().any(|live| {
             live.descriptor.about == other.descriptor.about && live.descriptor.epoch < other.descriptor.epoch

@@ -133,10 +133,10 @@ async fn first_position(cx: &Context, publication: &Publication, log: LogId) -> 
 
 /// Whether the source holds a message between the end of one log and the first message of the next.
 async fn has_gap(source: &SourceStream, filter: &Filter, previous: Tail, next: Position) -> Result<bool, SourceError> {
-    // `Forgotten` means that the source stream was truncated, and matches the log only up to `held`.
+    // `Forgotten` means that the source stream was truncated, and matches the log only up to `stored`.
     let covered = match tail_record(&SourceStreamEnd(source), previous).await? {
-        TailRecord::Forgotten(held) => held,
-        TailRecord::Held | TailRecord::Expired => previous.through,
+        TailRecord::Forgotten(stored) => stored,
+        TailRecord::Stored | TailRecord::Expired => previous.through,
     };
     let between = covered.seq.next().0..=next.seq.0.saturating_sub(1);
     // A timestamp later than that of `next` is that of a reused sequence number.

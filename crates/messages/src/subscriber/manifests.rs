@@ -83,7 +83,7 @@ impl<'a> ManifestReader<'a> {
 
     fn pull(&self, next: OpSeq) -> Pull {
         let want = Want::Messages { filter: self.filter.clone(), watermarks: self.watermarks.clone() };
-        Pull { log: self.descriptor.id(), next, held: self.head.map(|head| head.hash), want }
+        Pull { log: self.descriptor.id(), next, previous: self.head.map(|head| head.hash), want }
     }
 }
 

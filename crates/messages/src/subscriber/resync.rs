@@ -117,8 +117,8 @@ pub fn run<'a>(
         let (index, retained) = index_destination(&sink, &subscription.local_filter).await?;
         let budget = BackfillBudget::new(retained, now_nanos());
         let expired = budget.not_before.checked_sub(1).map(|time| Position { seq: SourceSeq(u64::MAX), time });
-        let floor = |through| Watermark { filter: subscription.filter.clone(), through };
-        let watermarks = target.start.into_iter().chain(expired).map(floor).collect();
+        let watermark = |through| Watermark { filter: subscription.filter.clone(), through };
+        let watermarks = target.start.into_iter().chain(expired).map(watermark).collect();
         let writer = StreamWriter::new(cx, subscription, log, sink, exclusive, retry, Purpose::Resync);
         let original = original::Target {
             cx,
@@ -127,7 +127,7 @@ pub fn run<'a>(
             is_from_queue: false,
             connection: target.connection,
             destination: target.destination.id,
-            watermarks: target.start.into_iter().map(floor).chain(subscription.scope.watermarks()).collect(),
+            watermarks: target.start.into_iter().map(watermark).chain(subscription.scope.watermarks()).collect(),
             is_resync: true,
         };
         let mut resync = Resync {
@@ -227,7 +227,7 @@ impl Resync<'_> {
         let filter = &self.subscription.local_filter;
         let read = |first: LocalSeq, last: LocalSeq| sink.read_headers(filter, first, last);
         for (index, record) in operation.records().iter().enumerate() {
-            let is_excluded = self.watermarks.iter().any(|floor| precedes(record.position, floor.through));
+            let is_excluded = self.watermarks.iter().any(|watermark| precedes(record.position, watermark.through));
             if !is_excluded && find_by_position(&mut self.index, record.position, &read, |_| 0).await?.is_none() {
                 missing.push(index);
             }

@@ -137,7 +137,7 @@ impl LogConsumer for MessageSubscriber<'_> {
         &self.subscription.control
     }
 
-    fn held(&self) -> &LogReplicas {
+    fn stored(&self) -> &LogReplicas {
         &self.subscription.replicas
     }
 

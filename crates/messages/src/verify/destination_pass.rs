@@ -159,7 +159,7 @@ impl Pass<'_> {
         }
         let first = self.source.check(vec![self.current.first_seq]).await?.pop().flatten();
         let committed = self.source.replica().map(|replica| replica.end().borrow().through.time);
-        let time = first.map(|held| held.time).or(committed).filter(|time| *time > 0).unwrap_or(u64::MAX);
+        let time = first.map(|stored| stored.time).or(committed).filter(|time| *time > 0).unwrap_or(u64::MAX);
         Ok(*self.trimmed_through.insert(time))
     }
 
@@ -231,9 +231,9 @@ impl Pass<'_> {
         let count = suspects.len() as u64;
         let responses = source.check(sequences).await?;
         let mut revisions = Vec::new();
-        for (suspect, held) in suspects.into_iter().zip(responses) {
-            match held {
-                Some(held) if held.time == suspect.position.time => self.report.record(suspect.difference),
+        for (suspect, stored) in suspects.into_iter().zip(responses) {
+            match stored {
+                Some(stored) if stored.time == suspect.position.time => self.report.record(suspect.difference),
                 _ => revisions.extend(suspect.revision),
             }
         }

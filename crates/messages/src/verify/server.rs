@@ -166,7 +166,7 @@ impl Reader<'_> {
                 }
             };
             results.push(match found {
-                Some((held, flags)) => self.is_admitted(*seq, flags).await?.then_some(held),
+                Some((stored, flags)) => self.is_admitted(*seq, flags).await?.then_some(stored),
                 None => None,
             });
             if Instant::now() >= self.deadline {
@@ -196,7 +196,7 @@ impl Reader<'_> {
         let mut found = HashMap::new();
         while let Some(message) = walk.next().await? {
             if sequences.contains(&message.seq) {
-                found.extend(self.describe(&message).map(|held| (message.seq, held)));
+                found.extend(self.describe(&message).map(|stored| (message.seq, stored)));
             }
         }
         Ok(found)

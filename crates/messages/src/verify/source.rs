@@ -165,7 +165,7 @@ impl Source<'_> {
                 bail!(UNEXPECTED)
             };
             ensure!((1..=sequences.len()).contains(&results.len()), UNEXPECTED);
-            ensure!(results.iter().flatten().all(|held| self.filter.matches(&held.subject)), UNEXPECTED);
+            ensure!(results.iter().flatten().all(|stored| self.filter.matches(&stored.subject)), UNEXPECTED);
             sequences.drain(..results.len());
             all.extend(results);
         }

@@ -177,17 +177,17 @@ impl Pass<'_> {
     async fn confirm(&mut self, batch: &[FingerprintEntry]) -> Result<()> {
         let sequences = batch.iter().map(|listed| listed.seq).collect();
         let responses = self.source.check(sequences).await?;
-        for (listed, held) in batch.iter().zip(responses) {
-            let Some(held) = held.filter(|held| held.time == listed.position.time) else {
+        for (listed, stored) in batch.iter().zip(responses) {
+            let Some(stored) = stored.filter(|stored| stored.time == listed.position.time) else {
                 self.report.excused += 1;
                 continue;
             };
             let subject =
-                self.source.subscription.subjects.to_local(&held.subject).context("a subject has no local name")?;
+                self.source.subscription.subjects.to_local(&stored.subject).context("a subject has no local name")?;
             if listed.seq > self.committed {
                 self.report.in_flight += 1;
                 self.last_in_flight = self.last_in_flight.max(listed.seq);
-            } else if self.retention.is_superseded(&subject, listed.position, held.is_tombstone).await? {
+            } else if self.retention.is_superseded(&subject, listed.position, stored.is_tombstone).await? {
                 self.report.excused += 1;
             } else {
                 let kind = DifferenceKind::Missing;

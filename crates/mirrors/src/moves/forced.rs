@@ -28,14 +28,14 @@ pub async fn config(
     source: &Description,
     local: &Description,
 ) -> Result<(Config, Vec<String>), Error> {
-    let mut obstacles = rules::obstacles(source, cx.client.inbox_prefix());
+    let mut unsupported_settings = rules::unsupported_settings(source, cx.client.inbox_prefix());
     if source.can_resume_sources() && is_ahead_of_upstream(cx, source, local).await? {
-        obstacles.push(AHEAD);
+        unsupported_settings.push(AHEAD);
     }
     let mut notes: Vec<_> =
-        obstacles.iter().map(|it| format!("it has no '{}' here: {}", it.setting, it.reason)).collect();
+        unsupported_settings.iter().map(|it| format!("it has no '{}' here: {}", it.setting, it.reason)).collect();
     let overrides = mirror.map_or_else(Overrides::new, |mirror| mirror.overrides.clone());
-    let mut config = rules::promoted(source, local, &overrides, &obstacles);
+    let mut config = rules::promoted(source, local, &overrides, &unsupported_settings);
     if mirror.is_some_and(|mirror| mirror.has_stored_hold.load(Ordering::Relaxed)) {
         settings::keep_limits(&mut config, local);
         notes.push("it has messages that the source had removed, and keeps the mirror's limits".to_owned());

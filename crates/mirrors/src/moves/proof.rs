@@ -43,8 +43,8 @@ pub enum Scope {
 pub async fn prove(cx: &Context, mirror: &Mirror, standing: &Standing, scope: Scope) -> Result<Proof, Refusal> {
     let Standing { report, demoted_for } = standing;
     let source = report.description();
-    if let Some(obstacle) = rules::obstacles(&source, cx.client.inbox_prefix()).first() {
-        return Err(Refusal::Gap(obstacle.gap()));
+    if let Some(unsupported) = rules::unsupported_settings(&source, cx.client.inbox_prefix()).first() {
+        return Err(Refusal::Gap(unsupported.gap()));
     }
     let is_exact = !matches!(scope, Scope::Ready { .. });
     if is_exact && !report.role.is_demoted() {

@@ -51,7 +51,7 @@ impl UnsupportedSetting {
 }
 
 /// The source is untrusted, so it gets no subject through which it could reach an API of NATS or rhio.
-pub fn obstacles(source: &Description, inbox_prefix: &str) -> Vec<UnsupportedSetting> {
+pub fn unsupported_settings(source: &Description, inbox_prefix: &str) -> Vec<UnsupportedSetting> {
     let has = |setting: &str| source.config.get(setting).is_some_and(|value| !is_unset(value));
     let is_reserved = |subject: &Filter| {
         matches!(capture::derive("", std::slice::from_ref(subject), inbox_prefix), Err(SubjectsError::Reserved(_)))
@@ -82,15 +82,15 @@ pub fn obstacles(source: &Description, inbox_prefix: &str) -> Vec<UnsupportedSet
         .collect()
 }
 
-/// The source's configuration, without its obstacles and with the operator's overrides.
+/// The source's configuration, without its unsupported settings and with the operator's overrides.
 pub fn promoted(
     source: &Description,
     local: &Description,
     overrides: &Overrides,
-    obstacles: &[UnsupportedSetting],
+    unsupported_settings: &[UnsupportedSetting],
 ) -> Config {
     let mut config = source.config.clone();
-    config.retain(|key, _| obstacles.iter().all(|obstacle| obstacle.setting != key));
+    config.retain(|key, _| unsupported_settings.iter().all(|unsupported| unsupported.setting != key));
     config.insert("name".to_owned(), local.text("name").into());
     if let Some(metadata) = config.get_mut("metadata") {
         *metadata = application_metadata(metadata);
@@ -131,14 +131,15 @@ pub fn unready(mirror: &Mirror, inbox_prefix: &str) -> Option<String> {
         State::Paused => return Some("it is paused".to_owned()),
     }
     let Some(report) = mirror.last_report() else { return Some("it is starting".to_owned()) };
-    let obstacle = obstacles(&report.description(), inbox_prefix).first().map(|obstacle| obstacle.gap());
+    let unsupported =
+        unsupported_settings(&report.description(), inbox_prefix).first().map(|unsupported| unsupported.gap());
     let followed = mirror.followed_consumers().into_iter().find(|consumer| consumer.ready == Some(false));
     let consumer = followed.map(|it| format!("consumer '{}': {}", it.name, it.reason.unwrap_or_default()));
     mirror
         .conditions()
         .first()
         .map(ToString::to_string)
-        .or(obstacle)
+        .or(unsupported)
         .or(consumer)
         .or_else(|| left_out(mirror, &report).err())
 }
@@ -233,10 +234,10 @@ mod tests {
             (json!({"sources": [{"name": "X", "external": {"api": "$JS.other.API"}}]}), Some("sources")),
         ] {
             let source = stream(config);
-            let found = obstacles(&source, "_INBOX");
-            assert_eq!(found.first().map(|obstacle| obstacle.setting), expected);
+            let found = unsupported_settings(&source, "_INBOX");
+            assert_eq!(found.first().map(|unsupported| unsupported.setting), expected);
             let config = promoted(&source, &stream(json!({"name": "S"})), &Overrides::new(), &found);
-            assert_eq!(obstacles(&stream(config.into()), "_INBOX"), []);
+            assert_eq!(unsupported_settings(&stream(config.into()), "_INBOX"), []);
         }
     }
 

@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Evictable connections join this queue group. Unlike plain subscribers, its members can be detected despite wildcard
 /// subscribers.
 pub(crate) const GROUP: &[u8] = b"rhio";
-/// Connections of a replica that receive the large flood. This bounds the NATS server's memory.
+/// Connections of an instance that receive the large flood. This bounds the NATS server's memory.
 const LARGE_SLOTS: usize = 8;
 /// The receive buffer of an evictable connection. The server's send buffer grows with it: on Linux with BBR, both
 /// together hold about 360 KiB. Autotuning would let them outgrow the small flood.
@@ -23,7 +23,7 @@ const RECEIVE_BUFFER: u32 = 32 * 1024;
 const MAX_SEGMENT: u32 = 1460;
 
 #[derive(Debug)]
-pub(crate) struct ReplicaSubjects {
+pub(crate) struct InstanceSubjects {
     /// Has a member of [`GROUP`] for each evictable connection.
     pub presence: String,
     /// Reaches every evictable connection, with enough filler to block a direct one.
@@ -34,9 +34,9 @@ pub(crate) struct ReplicaSubjects {
     pub evictor: String,
 }
 
-impl ReplicaSubjects {
+impl InstanceSubjects {
     pub fn new(inbox_prefix: &str, replica_id: &str) -> Self {
-        // Hashed, because the id of another replica is read from the state stream and need not be a valid token.
+        // Hashed, because the id of another instance is read from the state stream and need not be a valid token.
         let hash = blake3::hash(replica_id.as_bytes()).to_hex();
         let presence = format!("{inbox_prefix}.rhio-replica.{}", &hash[..32]);
         Self {
@@ -48,15 +48,15 @@ impl ReplicaSubjects {
     }
 }
 
-/// The replica that a client belongs to.
+/// The instance that a client belongs to.
 #[derive(Debug)]
-pub(crate) struct Replica {
-    pub subjects: ReplicaSubjects,
+pub(crate) struct Instance {
+    pub subjects: InstanceSubjects,
     large_slots: Arc<Semaphore>,
 }
 
-impl Replica {
-    pub fn new(subjects: ReplicaSubjects) -> Self {
+impl Instance {
+    pub fn new(subjects: InstanceSubjects) -> Self {
         Self { subjects, large_slots: Arc::new(Semaphore::new(LARGE_SLOTS)) }
     }
 

@@ -14,7 +14,7 @@ use rhio_core::settings::nats::{Credentials, Endpoint, Nats, Transport};
 use rhio_core::text::without_digits;
 use rhio_core::throttle::Throttle;
 
-use super::eviction::Replica;
+use super::eviction::Instance;
 use super::idle::idle_interval;
 use super::protocol::Dialect;
 use super::protocol::info::ServerInfo;
@@ -43,7 +43,7 @@ pub struct Servers {
     /// By error message, without its digits.
     throttles: Mutex<HashMap<String, Throttle<Instant>>>,
     /// With high availability, the subjects through which a standby process can make NATS close this one's connections.
-    pub(crate) replica: OnceLock<Replica>,
+    pub(crate) replica: OnceLock<Instance>,
     /// The publications and subscriptions that poll their streams.
     pub(crate) pollers: AtomicUsize,
     pub(super) read_buffers: Arc<Budget>,

@@ -28,7 +28,7 @@ pub enum Notice {
     Leaving(Vec<SocketAddr>),
 }
 
-/// The subject that all replicas share.
+/// The subject that all instances share.
 pub struct Channel {
     client: Client,
     subject: String,

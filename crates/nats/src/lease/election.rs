@@ -44,7 +44,7 @@ const MAX_DEPARTURES: usize = 16;
 #[derive(Clone, Debug)]
 pub enum ElectionRole {
     Standby {
-        /// The replica that holds an unexpired lease.
+        /// The instance that holds an unexpired lease.
         leader: Option<Record>,
         /// The latest known term.
         term: u64,
@@ -154,7 +154,7 @@ struct Candidate {
     departures: mpsc::Sender<Vec<SocketAddr>>,
     addresses: watch::Receiver<Vec<SocketAddr>>,
     config_digest: watch::Receiver<String>,
-    /// The replica whose connections are being fenced. The eviction continues after the takeover.
+    /// The instance whose connections are being fenced. The eviction continues after the takeover.
     eviction: Option<(String, AbortOnDropHandle<()>)>,
     purge: Option<AbortOnDropHandle<()>>,
     stream_check: Option<AbortOnDropHandle<()>>,
@@ -312,7 +312,7 @@ impl Candidate {
         Ok(Some((Lease::new(term, follows_failure, sent + VALIDITY), sent)))
     }
 
-    /// Broadcasts the record, and returns whether no rival's outranks it by a higher term, or else a higher replica id.
+    /// Broadcasts the record, and returns whether no rival's outranks it by a higher term, or else a higher instance id.
     async fn wins_tie(&mut self) -> bool {
         if !self.channel.send(&Notice::Unrecorded(self.record.clone())).await {
             return false;

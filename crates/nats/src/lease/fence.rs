@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use crate::client::Client;
-use crate::connection::eviction::{Replica, ReplicaSubjects};
+use crate::connection::eviction::{Instance, InstanceSubjects};
 use crate::connection::raw::exchange::AskError;
 
 pub(crate) mod claim;
@@ -25,16 +25,17 @@ const FLOOD_INTERVAL: Duration = Duration::from_secs(11);
 /// Bytes that block a direct connection with limited buffers. The server holds them once for each connection.
 const SMALL_FLOOD: usize = 1 << 20;
 
-/// Makes a client's connections evictable under a replica's id. Call it before the client is used; later calls have no effect.
+/// Makes a client's connections evictable under an instance's id. Call it before the client is used; later calls have no
+/// effect.
 pub fn register(client: &Client, replica_id: &str) {
     let servers = &client.pool.servers;
-    servers.replica.get_or_init(|| Replica::new(ReplicaSubjects::new(&servers.inbox_prefix, replica_id)));
+    servers.replica.get_or_init(|| Instance::new(InstanceSubjects::new(&servers.inbox_prefix, replica_id)));
 }
 
-/// Has NATS close a replica's connections unless the replica reads them. Returns when they are gone, or after 30 s. Of several
-/// concurrent callers, one sends the flood. Cancel-safe.
+/// Has NATS close an instance's connections unless the instance reads them. Returns when they are gone, or after 30 s. Of
+/// several concurrent callers, one sends the flood. Cancel-safe.
 pub async fn evict(client: &Client, replica_id: &str) {
-    let subjects = ReplicaSubjects::new(&client.pool.servers.inbox_prefix, replica_id);
+    let subjects = InstanceSubjects::new(&client.pool.servers.inbox_prefix, replica_id);
     let evicting = async {
         let mut flooded = None;
         while let Err(error) = attempt(client, &subjects, &mut flooded).await {
@@ -46,10 +47,10 @@ pub async fn evict(client: &Client, replica_id: &str) {
     debug!(replica_id, is_gone, "eviction of the leader's NATS connections ended");
 }
 
-/// Floods until the subject `presence`, to which each of the replica's connections subscribes, has no subscriber. Only
+/// Floods until the subject `presence`, to which each of the instance's connections subscribes, has no subscriber. Only
 /// the standby that holds the lock on the subject `evictor` floods. All connections subscribe to the small flood, but
 /// only a few at a time to the large one, which bounds the server's memory.
-async fn attempt(client: &Client, subjects: &ReplicaSubjects, flooded: &mut Option<Instant>) -> Result<(), AskError> {
+async fn attempt(client: &Client, subjects: &InstanceSubjects, flooded: &mut Option<Instant>) -> Result<(), AskError> {
     let exchange = &mut client.pool.checkout().await?;
     while !claim::is_vacant(exchange, &subjects.presence).await? {
         match *flooded {

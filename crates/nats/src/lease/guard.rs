@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Permission to act as the leader. Cheap to clone. The default, for a node without replicas, never expires.
+/// Permission to act as the leader. Cheap to clone. The default, for a node without `ha.enabled`, never expires.
 #[derive(Clone, Debug, Default)]
 pub struct Lease(Option<Arc<Term>>);
 
@@ -28,7 +28,7 @@ impl Lease {
         self.0.as_ref().is_none_or(|term| *term.deadline.lock() > Instant::now())
     }
 
-    /// The number of the term; 0 without replicas.
+    /// The number of the term; 0 without `ha.enabled`.
     pub fn term(&self) -> u64 {
         self.0.as_ref().map_or(0, |term| term.number)
     }

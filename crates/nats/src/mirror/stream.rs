@@ -138,16 +138,19 @@ pub(super) async fn describe_sequences(client: &Client, stream: &str) -> Result<
     holes.sort_unstable();
     let description = info.into_description();
     let StreamState { first, last, messages, .. } = description.state;
-    let mut held = Ranges::default();
+    let mut stored = Ranges::default();
     let mut next = first;
     for hole in holes.into_iter().chain([last + 1]).filter(|hole| messages > 0 && (first..=last + 1).contains(hole)) {
-        held.insert(next..hole);
+        stored.insert(next..hole);
         next = hole + 1;
     }
-    if held.count() != messages {
-        return Err(Error::other(format!("stream '{stream}' reports {messages} messages, but lists {}", held.count())));
+    if stored.count() != messages {
+        return Err(Error::other(format!(
+            "stream '{stream}' reports {messages} messages, but lists {}",
+            stored.count()
+        )));
     }
-    Ok((description, held))
+    Ok((description, stored))
 }
 
 pub async fn create(client: &Client, stream: &str, config: &Config) -> Result<(), Error> {

@@ -61,9 +61,9 @@ pub(super) struct Acks {
     /// The reply ids without an outcome, by the id in their reply subject. [Pipelined](super::Sink::pipeline) records share one.
     awaited: BTreeMap<u64, Range<u64>>,
     /// Outcomes that count unless the destination acks the record.
-    held: BTreeMap<u64, Outcome>,
+    buffered: BTreeMap<u64, Outcome>,
     /// When the first held outcome arrived, or the destination last stored a record.
-    held_since: Instant,
+    buffered_since: Instant,
     ready: VecDeque<(u64, Outcome)>,
     has_stored: bool,
     has_failed: bool,
@@ -79,8 +79,8 @@ impl Acks {
             own,
             clustering,
             awaited: BTreeMap::new(),
-            held: BTreeMap::new(),
-            held_since: Instant::now(),
+            buffered: BTreeMap::new(),
+            buffered_since: Instant::now(),
             ready: VecDeque::new(),
             has_stored: false,
             has_failed: false,
@@ -105,7 +105,7 @@ impl Acks {
         if self.awaited.len() > MAX_AWAITED
             && let Some((oldest, _)) = self.awaited.pop_first()
         {
-            self.held.remove(&oldest);
+            self.buffered.remove(&oldest);
         }
     }
 
@@ -113,7 +113,7 @@ impl Acks {
     pub fn add_other_stream(&mut self, name: &str) {
         self.has_same_name_stream |= name == self.own.name;
         if !std::mem::replace(&mut self.has_other_stream, true) {
-            self.held.retain(|_, outcome| !matches!(outcome, Outcome::Elsewhere(_)));
+            self.buffered.retain(|_, outcome| !matches!(outcome, Outcome::Elsewhere(_)));
         }
     }
 
@@ -166,46 +166,49 @@ impl Acks {
 
     /// When [`Self::release`] is due.
     pub fn deadline(&self) -> Option<Instant> {
-        let (_, first) = self.held.first_key_value()?;
-        Some(self.held_since + if matches!(first, Outcome::Elsewhere(_)) { FOREIGN_ACK_HOLD } else { REJECTION_HOLD })
+        let (_, first) = self.buffered.first_key_value()?;
+        Some(
+            self.buffered_since
+                + if matches!(first, Outcome::Elsewhere(_)) { FOREIGN_ACK_HOLD } else { REJECTION_HOLD },
+        )
     }
 
     /// Makes the first held outcome final, because the destination has not acked that record.
     pub fn release(&mut self) {
-        if let Some((reply_id, outcome)) = self.held.pop_first() {
+        if let Some((reply_id, outcome)) = self.buffered.pop_first() {
             self.resolve(reply_id, outcome);
         }
     }
 
     fn stored(&mut self, reply_id: u64, local: LocalSeq) {
         self.has_stored = true;
-        if !self.held.is_empty() {
-            match self.held.remove(&reply_id) {
+        if !self.buffered.is_empty() {
+            match self.buffered.remove(&reply_id) {
                 Some(Outcome::Elsewhere(stream)) => self.add_other_stream(&stream),
                 Some(_) => self.has_same_name_stream = true,
                 None => {}
             }
             // A stream replies in order, so no ack of an earlier record can follow.
-            while self.held.first_key_value().is_some_and(|(held, _)| *held < reply_id) {
+            while self.buffered.first_key_value().is_some_and(|(buffered, _)| *buffered < reply_id) {
                 self.release();
             }
-            self.held_since = Instant::now();
+            self.buffered_since = Instant::now();
         }
         self.resolve(reply_id, Outcome::Stored(local));
     }
 
     fn hold(&mut self, reply_id: u64, outcome: Outcome) {
-        if self.held.is_empty() {
-            self.held_since = Instant::now();
+        if self.buffered.is_empty() {
+            self.buffered_since = Instant::now();
         }
-        if !matches!(self.held.get(&reply_id), Some(Outcome::Failed(_))) {
-            self.held.insert(reply_id, outcome);
+        if !matches!(self.buffered.get(&reply_id), Some(Outcome::Failed(_))) {
+            self.buffered.insert(reply_id, outcome);
         }
     }
 
     fn resolve(&mut self, reply_id: u64, outcome: Outcome) {
         self.has_failed |= !matches!(outcome, Outcome::Stored(_));
-        self.held.remove(&reply_id);
+        self.buffered.remove(&reply_id);
         let Entry::Occupied(mut awaited) = self.awaited.entry(reply_id) else { return };
         self.ready.extend(awaited.get_mut().next().map(|oldest| (oldest, outcome)));
         if awaited.get().is_empty() {

@@ -147,7 +147,7 @@ pub(super) enum OverlapKind {
     /// It has the source's name and enough messages to be the source, and cannot be queried.
     Unverified,
     /// It has the destination's name and domain, so their acks are indistinguishable.
-    Twin {
+    SameName {
         has_source_name: bool,
     },
 }
@@ -155,7 +155,7 @@ pub(super) enum OverlapKind {
 impl Overlap {
     /// Whether the second stream is the source stream, or may be.
     pub fn is_loop(&self) -> bool {
-        self.kind != OverlapKind::Twin { has_source_name: false }
+        self.kind != OverlapKind::SameName { has_source_name: false }
     }
 }
 
@@ -173,7 +173,7 @@ impl fmt::Display for Overlap {
                 "stream '{name}'{place}, which may be its source; {fix}, or, if it is another stream, let rhio's user \
                  request STREAM.INFO and STREAM.MSG.GET of it through that server's JetStream domain"
             ),
-            OverlapKind::Twin { .. } => write!(
+            OverlapKind::SameName { .. } => write!(
                 f,
                 "a second stream '{name}'{place}, whose acks look like the destination's; {fix}, or, if it is not the \
                  source, give the two NATS systems different JetStream domains"

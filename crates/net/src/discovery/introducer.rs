@@ -14,7 +14,7 @@ use p2panda_core::SigningKey;
 use parking_lot::Mutex;
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::peers::introduction::{Introduction, Introductions, SignedIntroduction};
 use tokio_util::sync::CancellationToken;
 
@@ -86,7 +86,7 @@ impl Introducer {
             return None;
         }
         // If any node may receive this node's addresses by gossip, the same applies to its introduction.
-        let to_anyone = self.links.audience() == Readers::Anyone;
+        let to_anyone = self.links.audience() == AllowedPeers::Anyone;
         let introduction = Introduction::new(*author, now(), to_anyone, &self.own_addresses.addresses());
         let is_due = last_sent.is_none_or(|last_sent| introduction.should_replace(last_sent.statement()));
         is_due.then(|| SignedIntroduction::sign(&self.key, introduction))

@@ -13,7 +13,7 @@ use p2panda_core::SigningKey;
 use rhio_core::backoff::Backoff;
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::peers::address_book::{AddressBook, RecordOutcome};
 use rhio_core::peers::record::{PeerRecord, SignedPeerRecord};
 use tokio::sync::watch;
@@ -43,7 +43,7 @@ pub struct PeerRecordTable {
 
 struct OwnRecord {
     /// The nodes that may receive the record.
-    known: Readers,
+    known: AllowedPeers,
     /// Best first.
     addresses: Vec<SocketAddr>,
 }
@@ -101,10 +101,10 @@ impl PeerRecordTable {
         }
     }
 
-    fn set_known(&self, known: &Readers) {
+    fn set_known(&self, known: &AllowedPeers) {
         let all = match known {
-            Readers::Listed(known) => known.clone(),
-            Readers::Anyone => self.links.configured_peers(),
+            AllowedPeers::Listed(known) => known.clone(),
+            AllowedPeers::Anyone => self.links.configured_peers(),
         };
         self.book.send_if_modified(|book| book.set_known(&all));
     }

@@ -8,7 +8,7 @@ use p2panda_core::SigningKey;
 use rhio_core::id::{LogId, OpHash, OpSeq, PublicKey};
 use rhio_core::log::operation::Head;
 use rhio_core::log::total::Total;
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::peers::advertisement::{Advertisement, SignedAdvertisement};
 use rhio_core::peers::record::{PeerRecord, SignedPeerRecord};
 use rhio_core::settings::net::NodeEndpoint;
@@ -261,7 +261,7 @@ async fn replayed_record_is_ignored_and_a_forged_one_closes_the_connection() {
     let connection = network.dial(public(3), &[at]).await.expect("a connection");
     let (mut writer, _reader) = stream::open(&connection).await.expect("a stream");
     writer.send(&Frame::Hello { seen_at: None }).await.expect("it is sent");
-    let elsewhere = |version| PeerRecord::new(version, &Readers::Anyone, [0; 16], &[([10, 9, 9, 9], 9).into()]);
+    let elsewhere = |version| PeerRecord::new(version, &AllowedPeers::Anyone, [0; 16], &[([10, 9, 9, 9], 9).into()]);
     // A replay of an old record of a.
     let old = SignedPeerRecord::sign(&key(1), elsewhere(1)).raw().clone();
     writer.send(&Frame::Whereabouts(old)).await.expect("it is sent");

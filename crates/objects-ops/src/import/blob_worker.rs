@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_api::{CommandError, ErrorKind};
-use rhio_blobs::bucket::{Condition, Labels, WriteKind};
+use rhio_blobs::bucket::{Condition, ObjectMetadata, WriteKind};
 use rhio_core::object::{Attributes, ObjectKey};
 use rhio_core::settings::router::Import;
 use rhio_replication::runtime::clock::now_millis;
@@ -194,9 +194,10 @@ async fn fetch(
     let peer = download.sources.peer();
     let progress = cx.store.transfers.begin(Direction::Receive, target.bucket.name(), &key, size, peer);
     let (to, source) = blob_download::source(request.hash, size);
-    let labels = Labels::of_author(Attributes::default(), request.hash.to_string(), request.author.to_string());
+    let metadata =
+        ObjectMetadata::of_author(Attributes::default(), request.hash.to_string(), request.author.to_string());
     if target.publication.is_some() {
-        probes.require(cx, &*target.bucket, &key, size, &labels).await?;
+        probes.require(cx, &*target.bucket, &key, size, &metadata).await?;
     }
     // An application may write the key during the download.
     let kind = if size <= capabilities(&*target.bucket).buffered_part_size(size) {
@@ -209,7 +210,7 @@ async fn fetch(
     let omits_header = cx.blob_requests.attempts(&request.hash) >= CONDITIONAL_ATTEMPTS
         && target.bucket.check_condition(&key, kind, &Condition::AbsentWithoutHeader).await.is_ok();
     let condition = if omits_header { Condition::AbsentWithoutHeader } else { Condition::Absent };
-    let storing = target::store(cx, target, &key, source, &labels, &condition, &progress);
+    let storing = target::store(cx, target, &key, source, &metadata, &condition, &progress);
     match tokio::join!(storing, blob_download::feed(download, to)) {
         (Ok(put), _) if put.hash == request.hash => Ok(StoredBlob { key, size }),
         (Ok(_), _) => Err(CommandError::unavailable("another client overwrote the object during the transfer")),

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_blobs::bucket::folder::mtime;
-use rhio_blobs::bucket::{Condition, Labels};
+use rhio_blobs::bucket::{Condition, ObjectMetadata};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::settings::router::Import;
@@ -56,12 +56,12 @@ pub fn import<'a>(
         let key = request.key.or(relative).ok_or_else(not_utf8)?;
         let key = ObjectKey::new(key).map_err(|error| CommandError::invalid(error.to_string()))?;
         // The first `None` has the content type guessed from the key. The second says that the transfer involves no peer.
-        let labels = Labels { attributes: attributes(&key, None, time), ..Labels::default() };
+        let metadata = ObjectMetadata { attributes: attributes(&key, None, time), ..ObjectMetadata::default() };
         let bucket = target.bucket.name();
         let progress = cx.store.transfers.begin(Direction::Import, bucket, &key, size, None);
         let started = Instant::now();
         let put = {
-            let storing = target::store(cx, &target, &key, source(file, size), &labels, &Condition::None, &progress);
+            let storing = target::store(cx, &target, &key, source(file, size), &metadata, &Condition::None, &progress);
             let reporting = log_progress(&request.path, &progress);
             tokio::select! {
                 stored = storing => stored?,

@@ -10,7 +10,7 @@ use std::error::Error;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rhio_api::CommandError;
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Content, Labels};
+use rhio_blobs::bucket::{Bucket, BucketError, Condition, Content, ObjectMetadata};
 use rhio_core::object::ObjectKey;
 use tracing::debug;
 
@@ -25,18 +25,18 @@ type ProbeError = Box<dyn Error + Send + Sync>;
 pub struct PassedProbes(Mutex<BTreeSet<(String, bool)>>);
 
 impl PassedProbes {
-    /// Fails unless the bucket keeps the origin in `labels` for a blob of this size.
+    /// Fails unless the bucket keeps the origin in `metadata` for a blob of this size.
     pub async fn require(
         &self,
         cx: &Context,
         bucket: &dyn Bucket,
         blob: &ObjectKey,
         size: u64,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
     ) -> Result<(), CommandError> {
         let kind = (bucket.name().to_owned(), is_multipart(bucket, size));
         let has_passed = self.0.lock().contains(&kind);
-        if !has_passed && !keeps_origin(cx, bucket, blob, size, labels).await? {
+        if !has_passed && !keeps_origin(cx, bucket, blob, size, metadata).await? {
             return Err(refusal(bucket));
         }
         self.0.lock().insert(kind);
@@ -64,13 +64,13 @@ pub async fn keeps_origin(
     bucket: &dyn Bucket,
     blob: &ObjectKey,
     size: u64,
-    labels: &Labels,
+    metadata: &ObjectMetadata,
 ) -> Result<bool, CommandError> {
     let failed = |error: ProbeError| {
         CommandError::unavailable(format!("failed to probe whether the bucket preserves metadata: {error}"))
     };
     let key = ObjectKey::new(probe::origin_name(blob)).map_err(|error| failed(error.into()))?;
-    let result = Box::pin(run(cx, bucket, &key, labels, is_multipart(bucket, size))).await;
+    let result = Box::pin(run(cx, bucket, &key, metadata, is_multipart(bucket, size))).await;
     if let Err(error) = bucket.delete(&key).await {
         debug!(bucket = bucket.name(), %key, %error, "failed to delete probe object");
     }
@@ -81,12 +81,12 @@ async fn run(
     cx: &Context,
     bucket: &dyn Bucket,
     key: &ObjectKey,
-    labels: &Labels,
+    metadata: &ObjectMetadata,
     is_multipart: bool,
 ) -> Result<bool, ProbeError> {
     let content = Content::from_bytes(Bytes::from_static(b"1"));
     if is_multipart {
-        let mut upload = CheckpointedUpload::import(cx, bucket, key, content.len, labels).await?;
+        let mut upload = CheckpointedUpload::import(cx, bucket, key, content.len, metadata).await?;
         let outcome: Result<_, BucketError> = async {
             let part = bucket.put_part(&upload.id, 1, 0, content).await?;
             bucket.complete(&upload.id, &[part.what], &Condition::None).await
@@ -95,7 +95,7 @@ async fn run(
         upload.end(outcome.is_ok()).await?;
         outcome?;
     } else {
-        bucket.put(key, content, labels, &Condition::None).await?;
+        bucket.put(key, content, metadata, &Condition::None).await?;
     }
     Ok(bucket.head(key).await?.ok_or("the probe object was not stored")?.own_origin().is_some())
 }

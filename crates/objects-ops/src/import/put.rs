@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use rhio_api::CommandError;
-use rhio_blobs::bucket::{Condition, Labels};
+use rhio_blobs::bucket::{Condition, ObjectMetadata};
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 use rhio_core::settings::router::Import;
@@ -76,13 +76,14 @@ pub fn put<'a>(
         let wrong_size = CommandError::invalid("the content does not have the announced size; nothing was stored");
         let source = Source { body: cancellable(body, cancel), size: request.size, hash: request.hash, wrong_size };
         // An upload has no mtime to keep as an attribute, and no peer to show in its progress, so both are `None`.
-        let labels = Labels { attributes: attributes(&key, request.content_type, None), ..Labels::default() };
+        let metadata =
+            ObjectMetadata { attributes: attributes(&key, request.content_type, None), ..ObjectMetadata::default() };
         let cx = Arc::clone(cx);
         let size = request.size.unwrap_or(0);
         let task = cx.store.tasks.clone().spawn(async move {
             let bucket = target.bucket.name().to_owned();
             let progress = cx.store.transfers.begin(Direction::Import, &bucket, &key, size, None);
-            let put = target::store(&cx, &target, &key, source, &labels, &Condition::None, &progress).await?;
+            let put = target::store(&cx, &target, &key, source, &metadata, &Condition::None, &progress).await?;
             drop(permit);
             debug!(bucket, %key, size = put.size, hash = %put.hash, "stored an upload");
             Ok(Stored { bucket, key: key.to_string(), hash: put.hash, size: put.size })

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use rhio_api::CommandError;
-use rhio_blobs::bucket::{Bucket, Condition, Labels};
+use rhio_blobs::bucket::{Bucket, Condition, ObjectMetadata};
 use rhio_blobs::hashing::Hashed;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey, is_side_file};
@@ -45,14 +45,14 @@ pub(crate) fn find(cx: &Context, config: &Import, requested: Option<&str>) -> Re
     cx.registry.publication(name).map(ImportTarget::published).ok_or_else(|| CommandError::not_found(message()))
 }
 
-/// Writes an object. `labels` are its metadata and tags. If they name an origin, the content is another node's, and
+/// Writes an object. If `metadata` names an origin, the content is another node's, and
 /// stays out of the catalog.
 pub(crate) async fn store(
     cx: &Context,
     target: &ImportTarget,
     key: &ObjectKey,
     source: Source,
-    labels: &Labels,
+    metadata: &ObjectMetadata,
     condition: &Condition,
     progress: &TransferMeter,
 ) -> Result<Put, CommandError> {
@@ -61,7 +61,7 @@ pub(crate) async fn store(
     if cx.store.is_backup(name, key.as_str()) {
         return Err(CommandError::invalid(format!("key '{key}' is under a 'backup_prefix'; use another key")));
     }
-    let catalog = target.publication.as_ref().filter(|_| labels.origin.is_none());
+    let catalog = target.publication.as_ref().filter(|_| metadata.origin.is_none());
     if let Some(filter) = catalog.map(|publication| &publication.filter).filter(|filter| !filter.admits(key.as_str())) {
         let reason = match key.as_str().starts_with(&filter.prefix) {
             _ if is_side_file(key.as_str()) => "is reserved for a side file of the original rhio".to_owned(),
@@ -83,14 +83,14 @@ pub(crate) async fn store(
         None => None,
     };
     let (object, Hashed { hash, size, sink: hash_tree }) =
-        upload::store(cx, bucket, key, source, labels, condition, progress).await?;
+        upload::store(cx, bucket, key, source, metadata, condition, progress).await?;
     progress.done();
     if catalog.is_some() {
         hash_tree.keep(hash, size).map_err(cache_error)?;
     }
-    let lacks_origin = target.publication.is_some() && labels.origin.is_some() && object.own_origin().is_none();
+    let lacks_origin = target.publication.is_some() && metadata.origin.is_some() && object.own_origin().is_none();
     // The bucket has passed a probe, so the object is another client's, unless a new probe shows that it has changed.
-    if lacks_origin && matches!(origin_probe::keeps_origin(cx, &**bucket, key, size, labels).await, Ok(false)) {
+    if lacks_origin && matches!(origin_probe::keeps_origin(cx, &**bucket, key, size, metadata).await, Ok(false)) {
         // The next listing would publish the object as this node's own.
         bucket.delete_version(key, &object.etag).await.map_err(|error| CommandError::unavailable(error.to_string()))?;
         return Err(origin_probe::refusal(&**bucket));

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_blobs::bucket::{
-    BodyError, Bucket, BucketError, Condition, Content, Etag, Labels, Object, Part, Upload, WriteKind, Written,
+    BodyError, Bucket, BucketError, Condition, Content, Etag, Object, ObjectMetadata, Part, Upload, WriteKind, Written,
 };
 use rhio_blobs::hashing::Hashed;
 use rhio_blobs::outboard::OutboardDraft;
@@ -32,14 +32,14 @@ const QUEUE_LEN: usize = 4;
 /// Content of unknown size gets the part size of an object of this size. Some servers require parts of equal size.
 const NOMINAL_SIZE: u64 = 8 << 30;
 
-/// Writes the object with these metadata and tags (`labels`). Returns it as the bucket has it, and its content's hash,
+/// Writes the object with these metadata and tags. Returns it as the bucket has it, and its content's hash,
 /// size and hash tree (`OutboardDraft`).
 pub async fn store(
     cx: &Context,
     bucket: &Arc<dyn Bucket>,
     key: &ObjectKey,
     source: Source,
-    labels: &Labels,
+    metadata: &ObjectMetadata,
     condition: &Condition,
     progress: &TransferMeter,
 ) -> Result<(Object, Hashed<OutboardDraft>), CommandError> {
@@ -53,7 +53,7 @@ pub async fn store(
         if !reader.has_more().await? {
             let hashed = reader.finish()?;
             let written =
-                bucket.put(key, Content::from_bytes(content), labels, condition).await.map_err(write_error)?;
+                bucket.put(key, Content::from_bytes(content), metadata, condition).await.map_err(write_error)?;
             let object = verify(&**bucket, key, &written, &hashed).await?;
             progress.add(hashed.size);
             return Ok((object, hashed));
@@ -61,7 +61,7 @@ pub async fn store(
         first = Some(content);
     }
     bucket.check_condition(key, WriteKind::CompleteUpload, condition).await.map_err(write_error)?;
-    let mut upload = CheckpointedUpload::import(cx, &**bucket, key, size.unwrap_or(NOMINAL_SIZE), labels)
+    let mut upload = CheckpointedUpload::import(cx, &**bucket, key, size.unwrap_or(NOMINAL_SIZE), metadata)
         .await
         .map_err(|error| CommandError::unavailable(error.to_string()))?;
     let outcome = async {

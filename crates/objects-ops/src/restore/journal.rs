@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow};
-use rhio_blobs::bucket::{Bucket, Condition, Content, Labels, Listed};
+use rhio_blobs::bucket::{Bucket, Condition, Content, Listed, ObjectMetadata};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::operation::Operation;
@@ -151,8 +151,8 @@ impl<'a> Journal<'a> {
         let raw = operations.iter().map(|operation| operation.raw().clone()).collect();
         let content = Commit { operations: raw, ..Commit::own(first.raw().clone()) }.encode();
         let hash = BlobHash::from_bytes(*blake3::hash(&content).as_bytes());
-        let labels = Labels::of_author(Attributes::default(), hash.to_string(), self.author.to_string());
-        self.bucket.put(&ObjectKey::new(name)?, Content::from_bytes(content), &labels, &Condition::None).await?;
+        let metadata = ObjectMetadata::of_author(Attributes::default(), hash.to_string(), self.author.to_string());
+        self.bucket.put(&ObjectKey::new(name)?, Content::from_bytes(content), &metadata, &Condition::None).await?;
         Ok(())
     }
 

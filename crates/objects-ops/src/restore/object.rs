@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::{Result, anyhow, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt};
 use rhio_api::CommandError;
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Labels, Object};
+use rhio_blobs::bucket::{Bucket, BucketError, Condition, Object, ObjectMetadata};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_objects_proto::writer::bucket::is_folder_marker;
@@ -112,11 +112,15 @@ impl Restorer<'_> {
         };
         let wrong_size = CommandError::conflict("it has another size");
         let source = Source { body, size: Some(put.size), hash: Some(put.hash), wrong_size };
-        let labels = Labels { attributes: put.attributes.clone(), modified: Some(put.modified), ..Labels::default() };
+        let metadata = ObjectMetadata {
+            attributes: put.attributes.clone(),
+            modified: Some(put.modified),
+            ..ObjectMetadata::default()
+        };
         let meter = self.cx.store.transfers.begin(Direction::Import, self.target.name(), key, put.size, None);
         // Some servers take a folder for an object that exists.
         let condition = if is_folder_marker(key, put.size) { Condition::None } else { Condition::Absent };
-        let stored = upload::store(self.cx, &self.target, key, source, &labels, &condition, &meter).await;
+        let stored = upload::store(self.cx, &self.target, key, source, &metadata, &condition, &meter).await;
         stored.map_err(|error| anyhow!(error.reason))?;
         meter.done();
         failpoint::hit("object-restored");

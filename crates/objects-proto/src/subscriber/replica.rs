@@ -90,8 +90,8 @@ impl CatalogCopy {
 
     /// The request for the operations that follow this copy.
     pub fn pull(&self) -> Pull {
-        let held = self.chain.head().map(|head| head.hash);
-        Pull { log: self.chain.log(), next: self.chain.next(), held, want: Want::Bucket }
+        let previous = self.chain.head().map(|head| head.hash);
+        Pull { log: self.chain.log(), next: self.chain.next(), previous, want: Want::Bucket }
     }
 }
 
@@ -224,7 +224,7 @@ impl<N> CatalogReplica<N> {
             return Ok(CatalogAction::Nothing);
         }
         match self.copy.as_ref().map(|copy| (copy.log(), copy.descriptor.epoch)) {
-            Some((held, _)) if held == log => {}
+            Some((previous, _)) if previous == log => {}
             Some((_, epoch)) if epoch >= state.descriptor.epoch => return Ok(CatalogAction::Older),
             _ => self.begin(copies, state.descriptor.clone()).await?,
         }

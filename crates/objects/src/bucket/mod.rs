@@ -38,7 +38,7 @@ pub fn capabilities(bucket: &dyn Bucket) -> BucketCapabilities {
         min_part: limits.min_part,
         max_parts: limits.max_parts,
         max_body: server.max_body,
-        max_buffered: Some(limits.held).filter(|bytes| *bytes > 0),
+        max_buffered: Some(limits.max_buffered).filter(|bytes| *bytes > 0),
         configured_part: server.part_size,
         conditional_put: None,
         rejects_conditions: server.rejects_conditions,

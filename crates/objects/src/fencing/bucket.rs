@@ -11,8 +11,8 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use rhio_blobs::bucket::{
-    BodyError, Bucket, BucketError, Changes, Condition, Content, Etag, Labels, Limits, ListedUpload, Object, Page,
-    Part, ServerBehavior, Upload, WriteKind, Written,
+    BodyError, Bucket, BucketError, Changes, Condition, Content, Etag, Limits, ListedUpload, Object, ObjectMetadata,
+    Page, Part, ServerBehavior, Upload, WriteKind, Written,
 };
 use rhio_blobs::hashing::crc::CrcVerifier;
 use rhio_core::object::ObjectKey;
@@ -159,25 +159,30 @@ impl Bucket for FencedBucket {
         &self,
         key: &ObjectKey,
         content: Content,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        self.mutate(Mutation::Write, key, self.inner.put(key, self.content(content), labels, condition)).await
+        self.mutate(Mutation::Write, key, self.inner.put(key, self.content(content), metadata, condition)).await
     }
 
     async fn copy(
         &self,
         source: (&ObjectKey, &Etag),
         key: &ObjectKey,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        self.mutate(Mutation::Write, key, self.inner.copy(source, key, labels, condition)).await
+        self.mutate(Mutation::Write, key, self.inner.copy(source, key, metadata, condition)).await
     }
 
-    /// Marks an application's object as a replica, by writing rhio's metadata (`labels`) to it.
-    async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
-        self.mutate(Mutation::Write, key, self.inner.adopt(key, version, labels)).await
+    /// Marks an application's object as a replica, by writing rhio's metadata to it.
+    async fn adopt(
+        &self,
+        key: &ObjectKey,
+        version: &Etag,
+        metadata: &ObjectMetadata,
+    ) -> Result<Written<Etag>, BucketError> {
+        self.mutate(Mutation::Write, key, self.inner.adopt(key, version, metadata)).await
     }
 
     async fn is_adopted(&self, key: &ObjectKey) -> Result<bool, BucketError> {
@@ -202,12 +207,17 @@ impl Bucket for FencedBucket {
     }
 
     /// Creates a multipart upload. Only `complete` changes the object, so the other steps need no journal entry.
-    async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
-        self.as_leader(self.inner.begin(key, labels)).await
+    async fn begin(&self, key: &ObjectKey, metadata: &ObjectMetadata) -> Result<Upload, BucketError> {
+        self.as_leader(self.inner.begin(key, metadata)).await
     }
 
-    async fn begin_sized(&self, key: &ObjectKey, labels: &Labels, part_size: u64) -> Result<Upload, BucketError> {
-        self.as_leader(self.inner.begin_sized(key, labels, part_size)).await
+    async fn begin_sized(
+        &self,
+        key: &ObjectKey,
+        metadata: &ObjectMetadata,
+        part_size: u64,
+    ) -> Result<Upload, BucketError> {
+        self.as_leader(self.inner.begin_sized(key, metadata, part_size)).await
     }
 
     async fn reserve(&self, upload: &Upload, size: u64) -> Result<(), BucketError> {

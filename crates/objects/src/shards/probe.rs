@@ -8,7 +8,7 @@
 //! A node's probe has one key, so it is written and removed only under the subscription's `marker` lock.
 
 use bytes::Bytes;
-use rhio_blobs::bucket::{BucketError, Condition, Content, Labels};
+use rhio_blobs::bucket::{BucketError, Condition, Content, ObjectMetadata};
 use rhio_core::id::PublicKey;
 use rhio_core::object::{Attributes, ObjectKey};
 use tracing::debug;
@@ -26,11 +26,14 @@ pub fn key(subscription: &BucketSubscription, prefix: &str, writer: &PublicKey) 
 
 pub async fn write(subscription: &BucketSubscription, me: &PublicKey) -> Result<(), BucketError> {
     // Origin metadata marks it as replicated, which keeps it out of a publication of this bucket.
-    let labels =
-        Labels::of_author(Attributes::default(), blake3::hash(&[]).to_string(), subscription.author.to_string());
+    let metadata = ObjectMetadata::of_author(
+        Attributes::default(),
+        blake3::hash(&[]).to_string(),
+        subscription.author.to_string(),
+    );
     let empty = Content::from_bytes(Bytes::new());
     let key = key(subscription, &subscription.keys.prefix, me)?;
-    subscription.bucket.put(&key, empty, &labels, &Condition::None).await.map(drop)
+    subscription.bucket.put(&key, empty, &metadata, &Condition::None).await.map(drop)
 }
 
 /// If it fails, the listing at the next start or reload finds the probe.

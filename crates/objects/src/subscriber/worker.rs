@@ -228,7 +228,7 @@ impl LogConsumer for BucketSubscriber<'_> {
         &self.subscription.control
     }
 
-    fn held(&self) -> &LogReplicas {
+    fn stored(&self) -> &LogReplicas {
         &self.subscription.catalog_copies
     }
 

@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use async_trait::async_trait;
 use rhio_blobs::bucket::{
-    Bucket, BucketError, Condition, Content, Etag, Labels, Limits, ListedUpload, Object, Page, Part, Upload, Written,
+    Bucket, BucketError, Condition, Content, Etag, Limits, ListedUpload, Object, ObjectMetadata, Page, Part, Upload,
+    Written,
 };
 use rhio_core::object::ObjectKey;
 
@@ -25,7 +26,7 @@ impl Bucket for NoBucket {
 
     /// Placeholders, since nothing is ever written.
     fn limits(&self) -> Limits {
-        Limits { min_part: 1, max_parts: 1, max_put: 0, max_copy: 0, held: 0 }
+        Limits { min_part: 1, max_parts: 1, max_put: 0, max_copy: 0, max_buffered: 0 }
     }
 
     async fn check(&self) -> Result<(), BucketError> {
@@ -44,7 +45,13 @@ impl Bucket for NoBucket {
         refuse()
     }
 
-    async fn put(&self, _: &ObjectKey, _: Content, _: &Labels, _: &Condition) -> Result<Written<Etag>, BucketError> {
+    async fn put(
+        &self,
+        _: &ObjectKey,
+        _: Content,
+        _: &ObjectMetadata,
+        _: &Condition,
+    ) -> Result<Written<Etag>, BucketError> {
         refuse()
     }
 
@@ -52,7 +59,7 @@ impl Bucket for NoBucket {
         &self,
         _: (&ObjectKey, &Etag),
         _: &ObjectKey,
-        _: &Labels,
+        _: &ObjectMetadata,
         _: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
         refuse()
@@ -62,7 +69,7 @@ impl Bucket for NoBucket {
         refuse()
     }
 
-    async fn begin(&self, _: &ObjectKey, _: &Labels) -> Result<Upload, BucketError> {
+    async fn begin(&self, _: &ObjectKey, _: &ObjectMetadata) -> Result<Upload, BucketError> {
         refuse()
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use rhio_blobs::bucket::{Bucket, BucketError, Etag, Labels, Part, Upload};
+use rhio_blobs::bucket::{Bucket, BucketError, Etag, ObjectMetadata, Part, Upload};
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
@@ -124,7 +124,7 @@ impl<'a> CheckpointedUpload<'a> {
         cx: &'a Context,
         bucket: &'a dyn Bucket,
         put: &Put,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
     ) -> Result<Self, TransferError> {
         let (handle, stored) = cx.state.upload(&name(bucket.name(), &put.key)).await?;
         if let Some(record) = stored.and_then(|bytes| read(&bytes)) {
@@ -138,7 +138,7 @@ impl<'a> CheckpointedUpload<'a> {
             }
         }
         let record = MultipartCheckpoint::new(bucket, &put.key, put.hash, put.size, put.modified);
-        let upload = Self::begin(cx, bucket, handle, record, labels).await?;
+        let upload = Self::begin(cx, bucket, handle, record, metadata).await?;
         failpoint::hit("upload-noted");
         Ok(upload)
     }
@@ -149,12 +149,12 @@ impl<'a> CheckpointedUpload<'a> {
         bucket: &'a dyn Bucket,
         key: &ObjectKey,
         size: u64,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
     ) -> Result<Self, TransferError> {
         abort(cx, bucket, key).await?;
         let (handle, _) = cx.state.upload(&name(bucket.name(), key)).await?;
         let record = MultipartCheckpoint::new(bucket, key, BlobHash::from_bytes([0; 32]), size, 0);
-        let upload = Self::begin(cx, bucket, handle, record, labels).await?;
+        let upload = Self::begin(cx, bucket, handle, record, metadata).await?;
         failpoint::hit("import-begun");
         Ok(upload)
     }
@@ -164,12 +164,12 @@ impl<'a> CheckpointedUpload<'a> {
         bucket: &'a dyn Bucket,
         mut handle: RecordHandle,
         mut record: MultipartCheckpoint,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
     ) -> Result<Self, TransferError> {
         let key = ObjectKey::new(record.key.clone()).map_err(|error| BucketError::Unsuitable(error.to_string()))?;
         write(cx, &mut handle, &record).await?;
         failpoint::hit("upload-intended");
-        let id = bucket.begin_sized(&key, labels, record.part).await?;
+        let id = bucket.begin_sized(&key, metadata, record.part).await?;
         failpoint::hit("upload-begun");
         record.id = Some(id.id.clone());
         write(cx, &mut handle, &record).await?;

@@ -1,7 +1,7 @@
 //! Copies a replica to another key of the subscription's scope before its own key is reused. Unlike a backup, that copy is
 //! outside `backup_prefix`, and has the object's own time. Keys are local ones.
 
-use rhio_blobs::bucket::{BucketError, Condition, Labels, Object};
+use rhio_blobs::bucket::{BucketError, Condition, Object, ObjectMetadata};
 use rhio_core::id::BlobHash;
 use rhio_core::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey};
 use rhio_objects_proto::moves;
@@ -57,17 +57,17 @@ fn source_time(object: &Object) -> String {
 }
 
 /// The object's metadata and tags, its time and its origin.
-pub(super) async fn labels(
+pub(super) async fn metadata(
     destination: &Destination,
     key: &ObjectKey,
     object: &Object,
     hash: BlobHash,
-) -> Result<Labels, BucketError> {
+) -> Result<ObjectMetadata, BucketError> {
     let attributes = backup::attributes(destination.bucket(), key, object).await?;
     let others = attributes.iter().filter(|(name, _)| *name != MTIME_ATTRIBUTE);
     let others = others.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let attributes = Attributes::keep(others.chain([(MTIME_ATTRIBUTE.to_owned(), source_time(object))]));
-    Ok(Labels::of_author(attributes, hash.to_string(), destination.subscription.author.to_string()))
+    Ok(ObjectMetadata::of_author(attributes, hash.to_string(), destination.subscription.author.to_string()))
 }
 
 /// Stores a verified copy, and returns its key. It can be repeated after a crash, and overwrites no other content. After an
@@ -92,7 +92,7 @@ async fn store(
     // No catalog entry stands for this write, so it bypasses the journal of writes in flight.
     let bucket = &*destination.subscription.bucket;
     let keys = &destination.subscription.keys;
-    let labels = labels(destination, key, object, hash).await?;
+    let metadata = metadata(destination, key, object, hash).await?;
     let time = source_time(object);
     let digits: String = time.chars().filter(char::is_ascii_digit).collect();
     let plain = names(keys, key, &hash, cause, None).into_iter().map(|name| (name, false));
@@ -100,7 +100,7 @@ async fn store(
     let mut candidates: Vec<_> = plain.enumerate().chain(timed.enumerate()).collect();
     candidates.sort_by_key(|(preference, _)| *preference);
     for (_, (name, has_time)) in candidates {
-        let copier = Copier { destination, bucket, from: key, object, to: &name, labels: labels.clone() };
+        let copier = Copier { destination, bucket, from: key, object, to: &name, metadata: metadata.clone() };
         // A logger may write the same content twice, and each write counts.
         let is_same_write = |found: &Object| has_time || cause == Cause::Replaced || source_time(found) == time;
         match store_at(&copier, hash, is_same_write).await {

@@ -10,7 +10,7 @@
 
 use std::ops::Range;
 
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Content, Etag, Labels, Object, Written};
+use rhio_blobs::bucket::{Bucket, BucketError, Condition, Content, Etag, Object, ObjectMetadata, Written};
 use rhio_core::id::BlobHash;
 use rhio_core::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey};
 use rhio_objects_proto::writer::bucket::is_folder_marker;
@@ -240,23 +240,23 @@ impl Backups<'_> {
         let destination = self.destination;
         let bucket = self.bucket;
         let Version { key: from, object, hash, .. } = version;
-        let copier = Copier { destination, bucket, from, object, to, labels: self.labels(version).await? };
+        let copier = Copier { destination, bucket, from, object, to, metadata: self.metadata(version).await? };
         copier.run_verified(hash, &condition).await
     }
 
     /// The version's metadata and tags, and its origin.
-    async fn labels(&self, version: Version<'_>) -> Result<Labels, BucketError> {
+    async fn metadata(&self, version: Version<'_>) -> Result<ObjectMetadata, BucketError> {
         let attributes = attributes(self.bucket, version.key, version.object).await?;
         let author = self.destination.subscription.author.to_string();
         let hash = version.hash.to_string();
         if !self.destination.cx.store.buckets().are_folders() {
             let modified = Some(version.object.modified);
-            return Ok(Labels { modified, ..Labels::of_author(attributes, hash, author) });
+            return Ok(ObjectMetadata { modified, ..ObjectMetadata::of_author(attributes, hash, author) });
         }
         // In a folder, `mtime` would become the backup's date.
         let undated = attributes.iter().filter(|(name, _)| *name != MTIME_ATTRIBUTE);
         let undated = Attributes::keep(undated.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        Ok(Labels { modified: version.backed_up, ..Labels::of_author(undated, hash, author) })
+        Ok(ObjectMetadata { modified: version.backed_up, ..ObjectMetadata::of_author(undated, hash, author) })
     }
 }
 
@@ -267,7 +267,7 @@ pub(super) struct Copier<'a> {
     pub object: &'a Object,
     pub to: &'a ObjectKey,
     /// The copy's metadata and tags.
-    pub labels: Labels,
+    pub metadata: ObjectMetadata,
 }
 
 impl Copier<'_> {
@@ -314,7 +314,7 @@ impl Copier<'_> {
         let size = self.object.size;
         let capabilities = bucket::capabilities(bucket);
         if size <= capabilities.max_copy {
-            match bucket.copy((self.from, &self.object.etag), self.to, &self.labels, condition).await {
+            match bucket.copy((self.from, &self.object.etag), self.to, &self.metadata, condition).await {
                 Ok(written) => return Ok(written),
                 Err(error @ (BucketError::Conflict | BucketError::Changed)) => return Err(error.into()),
                 Err(error) => {
@@ -325,7 +325,7 @@ impl Copier<'_> {
         }
         let what = if size <= capabilities.buffered_part_size(size).min(capabilities.max_put) {
             let (content, _memory) = self.read(0..size).await?;
-            bucket.put(self.to, content, &self.labels, condition).await?.what
+            bucket.put(self.to, content, &self.metadata, condition).await?.what
         } else {
             self.multipart(condition).await?
         };
@@ -335,7 +335,7 @@ impl Copier<'_> {
     /// `import` begins an upload that never resumes. If interrupted, it is aborted by the retry or at the next start.
     async fn multipart(&self, condition: &Condition) -> Result<Etag, TransferError> {
         let cx = &self.destination.cx;
-        let mut upload = CheckpointedUpload::import(cx, self.bucket, self.to, self.object.size, &self.labels).await?;
+        let mut upload = CheckpointedUpload::import(cx, self.bucket, self.to, self.object.size, &self.metadata).await?;
         let result = self.upload_parts(&upload, condition).await;
         let ended = upload.end(result.is_ok()).await;
         result.and_then(|etag| ended.map(|()| etag))
@@ -361,10 +361,10 @@ impl Copier<'_> {
         Ok(self.bucket.complete(&upload.id, &parts, condition).await?.what)
     }
 
-    /// Opens a range, and reserves the memory that writing it takes. A write buffers at most `held` bytes.
+    /// Opens a range, and reserves the memory that writing it takes. A write buffers at most `max_buffered` bytes.
     async fn read(&self, range: Range<u64>) -> Result<(Content, PoolPermit), TransferError> {
         let Destination { cx, reserved, .. } = self.destination;
-        let cost = (range.end - range.start).min(self.bucket.limits().held);
+        let cost = (range.end - range.start).min(self.bucket.limits().max_buffered);
         let memory = cx.store.reserve_memory(reserved, cost).await.ok_or(TransferError::Stopped)?;
         Ok((self.bucket.read(self.from, &self.object.etag, range).await?, memory))
     }

@@ -4,7 +4,7 @@
 //! a replica whose original is gone, so it would never be published, and the echo of the change would delete it. A
 //! release record marks the keys for which such an echo is due.
 
-use rhio_blobs::bucket::{BucketError, Condition, Labels, Object};
+use rhio_blobs::bucket::{BucketError, Condition, Object, ObjectMetadata};
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 use rhio_nats::state::StateError;
@@ -110,8 +110,8 @@ pub async fn claim(
         Err(error) if is_denied_by_policy(&error) => object.attributes.clone(),
         described => described?.ok_or(TransferError::CONCURRENT)?.attributes,
     };
-    let labels = Labels { attributes, modified: Some(object.modified), ..Labels::default() };
-    let copier = Copier { destination, bucket, from: key, object, to: key, labels };
+    let metadata = ObjectMetadata { attributes, modified: Some(object.modified), ..ObjectMetadata::default() };
+    let copier = Copier { destination, bucket, from: key, object, to: key, metadata };
     match Box::pin(copier.run(&Condition::Is(object.etag.clone()))).await {
         Err(TransferError::Bucket(BucketError::Conflict | BucketError::Changed)) => {
             return Err(TransferError::CONCURRENT);

@@ -1,8 +1,8 @@
 //! Stores a replicated object with a server-side copy, which saves a download. `put` is the author's entry for the
-//! object, with the local key, and `labels` are its metadata and tags. Each function returns `None` if the copy is not
+//! object, with the local key. Each function returns `None` if the copy is not
 //! possible.
 
-use rhio_blobs::bucket::{BucketError, Condition, Etag, Labels};
+use rhio_blobs::bucket::{BucketError, Condition, Etag, ObjectMetadata};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use tokio_util::sync::CancellationToken;
@@ -19,7 +19,7 @@ pub async fn from_key(
     destination: &Destination,
     from: &ObjectKey,
     put: &Put,
-    labels: &Labels,
+    metadata: &ObjectMetadata,
     condition: &Condition,
     stop: &CancellationToken,
 ) -> Result<Option<Etag>, TransferError> {
@@ -35,10 +35,11 @@ pub async fn from_key(
         return Ok(None);
     }
     verify::precondition(bucket, &put.key, condition).await?;
-    let copied = match bucket.copy((from, &source.etag), &put.key, labels, condition).await {
+    let copied = match bucket.copy((from, &source.etag), &put.key, metadata, condition).await {
         // The server enforces no condition on a copy, so the content passes through this node.
         Err(BucketError::Unconditional { .. }) => {
-            let copier = Copier { destination, bucket, from, object: &source, to: &put.key, labels: labels.clone() };
+            let copier =
+                Copier { destination, bucket, from, object: &source, to: &put.key, metadata: metadata.clone() };
             Box::pin(copier.run(condition)).await
         }
         copied => copied.map_err(TransferError::from),
@@ -67,7 +68,7 @@ pub enum Provenance {
 pub async fn in_place(
     destination: &Destination,
     put: &Put,
-    labels: &Labels,
+    metadata: &ObjectMetadata,
     etag: &Etag,
     provenance: Provenance,
 ) -> Result<Option<Etag>, TransferError> {
@@ -75,9 +76,9 @@ pub async fn in_place(
         return Ok(None);
     }
     let copied = match provenance {
-        Provenance::Adopted => destination.bucket().adopt(&put.key, etag, labels).await,
+        Provenance::Adopted => destination.bucket().adopt(&put.key, etag, metadata).await,
         Provenance::Replicated => {
-            destination.bucket().copy((&put.key, etag), &put.key, labels, &Condition::Is(etag.clone())).await
+            destination.bucket().copy((&put.key, etag), &put.key, metadata, &Condition::Is(etag.clone())).await
         }
     };
     match copied {

@@ -110,8 +110,8 @@ impl Fetcher<'_> {
         let connection = sources.provider_connection();
         let ticket = self.place.admit(range, sources.count(self.wanted), connection.as_ref()).await;
         let len = range.end - range.start;
-        // The bucket buffers a body of up to `held` bytes whole, and streams a larger one.
-        let cost = if len <= destination.bucket().limits().held { len } else { len.min(STREAMED_COST) };
+        // The bucket buffers a body of up to `max_buffered` bytes whole, and streams a larger one.
+        let cost = if len <= destination.bucket().limits().max_buffered { len } else { len.min(STREAMED_COST) };
         // Each subscription has a few permits beside the shared budget. New objects have their own, so that they do not
         // wait for a backlog (`History`).
         let reserved =

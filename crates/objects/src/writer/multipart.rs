@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, Labels, Part, Upload, Written};
+use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, ObjectMetadata, Part, Upload, Written};
 use rhio_objects_proto::writer::bucket::{BucketCapabilities, WriteAttempts};
 use tokio::sync::Mutex;
 use tracing::{debug, info};
@@ -25,14 +25,14 @@ const CONCURRENT_PARTS: usize = 4;
 /// Starts again with another part size when the server turns out to have a lower limit.
 pub async fn upload(
     content: &Fetcher<'_>,
-    labels: &Labels,
+    metadata: &ObjectMetadata,
     condition: &Condition,
     meter: &TransferMeter,
 ) -> Result<Etag, TransferError> {
     let Fetcher { destination, put, .. } = *content;
     let mut rejected = Vec::new();
     loop {
-        let upload = CheckpointedUpload::open(&destination.cx, destination.bucket(), put, labels).await?;
+        let upload = CheckpointedUpload::open(&destination.cx, destination.bucket(), put, metadata).await?;
         rejected.push(upload.record.part);
         let reason = match run(content, upload, condition, meter).await {
             Err(TransferError::Bucket(BucketError::NeedsMultipart(reason))) => reason,

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rhio_blobs::bucket::{BucketError, Condition, Content, Etag, Labels, Object, WriteKind, Written};
+use rhio_blobs::bucket::{BucketError, Condition, Content, Etag, Object, ObjectMetadata, WriteKind, Written};
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey, TAGS_ATTRIBUTE};
@@ -47,7 +47,7 @@ pub enum Stored {
 
 pub struct ObjectWriter<'a> {
     content: Fetcher<'a>,
-    labels: Labels,
+    metadata: ObjectMetadata,
     /// A local key that has the same content.
     copy_from: Option<&'a ObjectKey>,
     /// Why the bucket would reject it. It is then not downloaded, but may turn out to exist.
@@ -72,17 +72,17 @@ impl<'a> ObjectWriter<'a> {
         let put = content.put;
         let subscription = &content.destination.subscription;
         // Most servers use MD5 ETags, so expecting the source's ETag saves computing the MD5. It is a guess
-        // (`likely_name`) until a write shows whether the ETags match. After that it is certain (`name`) or unused.
+        // (`likely_etag`) until a write shows whether the ETags match. After that it is certain (`etag`) or unused.
         let matching_etags = subscription.capabilities().matching_etags;
-        let labels = Labels {
+        let metadata = ObjectMetadata {
             modified: Some(put.modified),
-            name: (matching_etags == Some(true)).then(|| Etag(put.etag.clone())),
-            likely_name: matching_etags.is_none().then(|| Etag(put.etag.clone())),
-            ..Labels::of_author(put.attributes.clone(), put.hash.to_string(), subscription.author.to_string())
+            etag: (matching_etags == Some(true)).then(|| Etag(put.etag.clone())),
+            likely_etag: matching_etags.is_none().then(|| Etag(put.etag.clone())),
+            ..ObjectMetadata::of_author(put.attributes.clone(), put.hash.to_string(), subscription.author.to_string())
         };
         Self {
             content,
-            labels,
+            metadata,
             copy_from,
             rejection,
             is_marker,
@@ -113,8 +113,8 @@ impl<'a> ObjectWriter<'a> {
     async fn record_etag(&self, etag: &Etag) {
         let Fetcher { destination, put, .. } = self.content;
         let bucket = destination.bucket();
-        // A PUT of up to `held` bytes is buffered, so its metadata has the ETag. A `-` marks a multipart ETag.
-        let is_in_metadata = put.size <= bucket.limits().held && !etag.0.contains('-');
+        // A PUT of up to `max_buffered` bytes is buffered, so its metadata has the ETag. A `-` marks a multipart ETag.
+        let is_in_metadata = put.size <= bucket.limits().max_buffered && !etag.0.contains('-');
         if !is_in_metadata && !destination.cx.store.buckets().are_folders() {
             VerifiedVersion::new(bucket.name(), &put.key, etag, &put.hash).record(&destination.cx.state).await;
         }
@@ -183,7 +183,7 @@ impl<'a> ObjectWriter<'a> {
             Some(PutAction::Keep) => Ok(Stored::Unchanged),
             _ => {
                 let empty = Content::from_bytes(Bytes::new());
-                let written = destination.bucket().put(&put.key, empty, &self.labels, &Condition::None).await?;
+                let written = destination.bucket().put(&put.key, empty, &self.metadata, &Condition::None).await?;
                 Ok(Stored::Written(written.what))
             }
         }
@@ -232,7 +232,9 @@ impl<'a> ObjectWriter<'a> {
                 }
                 Box::pin(self.replace_original(object)).await?
             }
-            PutAction::Keep if self.relabels(&object) => Box::pin(self.update_original_metadata(object)).await?,
+            PutAction::Keep if self.updates_metadata(&object) => {
+                Box::pin(self.update_original_metadata(object)).await?
+            }
             PutAction::Keep => Break(Stored::Unchanged),
             // An earlier attempt wrote it and was not confirmed. What is left of its multipart upload is dropped.
             PutAction::Confirm => {
@@ -247,7 +249,7 @@ impl<'a> ObjectWriter<'a> {
                     bucket.check_condition(&put.key, WriteKind::Copy, &Condition::Is(object.etag.clone())).await?;
                 }
                 let provenance = if stays_adopted { Provenance::Adopted } else { Provenance::Replicated };
-                match copy::in_place(destination, put, &self.labels, &object.etag, provenance).await? {
+                match copy::in_place(destination, put, &self.metadata, &object.etag, provenance).await? {
                     Some(etag) => Break(Stored::Written(etag)),
                     None => Continue(Condition::Is(object.etag)),
                 }
@@ -275,7 +277,7 @@ impl<'a> ObjectWriter<'a> {
     }
 
     /// Whether the author may have changed the metadata of its copy of this object, which has the same content.
-    fn relabels(&self, object: &Object) -> bool {
+    fn updates_metadata(&self, object: &Object) -> bool {
         let Fetcher { destination, put, .. } = self.content;
         let is_metadata = |(name, _): &(&str, &str)| *name != TAGS_ATTRIBUTE;
         destination.subscription.mirror.is_some()
@@ -289,7 +291,7 @@ impl<'a> ObjectWriter<'a> {
         if originals::succeeded_by(destination, put, &object).await?.is_none() {
             return Ok(Break(Stored::Unchanged));
         }
-        Ok(match copy::in_place(destination, put, &self.labels, &object.etag, Provenance::Replicated).await? {
+        Ok(match copy::in_place(destination, put, &self.metadata, &object.etag, Provenance::Replicated).await? {
             Some(etag) => Break(Stored::Written(etag)),
             None => Continue(Condition::Is(object.etag)),
         })
@@ -303,14 +305,14 @@ impl<'a> ObjectWriter<'a> {
             // The members of a shard divide the keys, and each deletes the copies that it fetched but no longer owns.
             // An older release ignores the metadata's adopted flag, so it would delete this object too.
             Ok(_) if destination.subscription.shard().is_some() => None,
-            Ok(true) => copy::in_place(destination, put, &self.labels, &object.etag, Provenance::Adopted).await?,
+            Ok(true) => copy::in_place(destination, put, &self.metadata, &object.etag, Provenance::Adopted).await?,
             Ok(false) => None,
             Err(BucketError::Changed) => return Err(TransferError::CONCURRENT),
             Err(error) => return Err(error.into()),
         };
         // Under a key that this node publishes, a record would be ignored. There, the metadata object of the original
         // rhio, this project's predecessor, marks the object as a replica.
-        if let (None, Some(origin)) = (&marked, &self.labels.origin)
+        if let (None, Some(origin)) = (&marked, &self.metadata.origin)
             && !destination.cx.registry.publishes(bucket.name(), &put.key)
         {
             adoption::record(&destination.cx, bucket, &put.key, &object, origin).await?;
@@ -358,7 +360,7 @@ impl<'a> ObjectWriter<'a> {
             subscription.snapshot.lock().detected.conditional_put = Some(is_enforced);
         }
         if let Some(from) = self.copy_from {
-            match copy::from_key(destination, from, put, &self.labels, &condition, stop).await {
+            match copy::from_key(destination, from, put, &self.metadata, &condition, stop).await {
                 Ok(Some(etag)) => return Ok(etag),
                 Ok(None) => {}
                 // The copy was corrupt, and is deleted.
@@ -397,7 +399,7 @@ impl<'a> ObjectWriter<'a> {
             Err(TransferError::Bucket(BucketError::NeedsMultipart(reason))) => {
                 debug!(parent: span, key = %put.key, reason, "using a multipart upload");
                 destination.bucket().check_condition(&put.key, WriteKind::CompleteUpload, &condition).await?;
-                let uploaded = multipart::upload(&self.content, &self.labels, &condition, &meter).await;
+                let uploaded = multipart::upload(&self.content, &self.metadata, &condition, &meter).await;
                 record_rate();
                 uploaded?
             }
@@ -455,7 +457,7 @@ impl<'a> ObjectWriter<'a> {
                 enforcement => enforcement,
             };
         let sent = if by_condition { condition } else { &Condition::None };
-        let send = |content| destination.bucket().put(&put.key, content, &self.labels, sent);
+        let send = |content| destination.bucket().put(&put.key, content, &self.metadata, sent);
         if !by_head {
             return send(content).await;
         }

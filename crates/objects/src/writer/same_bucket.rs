@@ -6,7 +6,7 @@
 //! (`Put`), or if the buckets have one name and there is a `local_prefix` (nesting).
 
 use bytes::Bytes;
-use rhio_blobs::bucket::{BucketError, Condition, Content, Labels, Listed, Object};
+use rhio_blobs::bucket::{BucketError, Condition, Content, Listed, Object, ObjectMetadata};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
 use rhio_objects_proto::subscriber::transfer_plan::TransferPlan;
@@ -156,7 +156,7 @@ impl Probe<'_> {
         let local = key(self.local)?;
         let remote = key(self.remote)?;
         let bucket = &subscription.bucket;
-        bucket.put(&local, Content::from_bytes(Bytes::new()), &Labels::default(), &Condition::None).await?;
+        bucket.put(&local, Content::from_bytes(Bytes::new()), &ObjectMetadata::default(), &Condition::None).await?;
         // The probe object comes from no catalog, so the query names no catalog epoch (`None`).
         let response = source_query::exists(&author, &subscription.remote, &remote, None).await;
         if let Err(error) = bucket.delete(&local).await {

@@ -108,9 +108,9 @@ async fn withdraw(
     let Some(to) = withdrawn_key(destination, marker).filter(|_| is_movable) else { return Ok(()) };
     bucket.check_condition(marker, WriteKind::Delete, &Condition::Is(object.etag.clone())).await?;
     let hash = backup::stored_hash(destination, marker, &object)?;
-    let labels = aside::labels(destination, marker, &object, hash).await?;
+    let metadata = aside::metadata(destination, marker, &object, hash).await?;
     let condition = bucket.head(&to).await?.map_or(Condition::Absent, |earlier| Condition::Is(earlier.etag));
-    let copier = Copier { destination, bucket, from: marker, object: &object, to: &to, labels };
+    let copier = Copier { destination, bucket, from: marker, object: &object, to: &to, metadata };
     copier.run_verified(hash, &condition).await?;
     delete::delete(destination, marker, DeleteReason::Author, &Expendable::Any, stop).await
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::log::start::next_epoch;
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, SignedGrant};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::info;
@@ -27,7 +27,7 @@ const RENEWALS_PER_VALIDITY: u32 = 10;
 /// A grant's content, without its times.
 #[derive(PartialEq, Eq)]
 pub struct Terms {
-    pub readers: Readers,
+    pub readers: AllowedPeers,
     pub logs: Vec<LogTerms>,
 }
 
@@ -111,7 +111,7 @@ impl GrantIssuer {
         &mut self,
         cx: &Context,
         sent: Option<Arc<SignedGrant>>,
-        readers: &Readers,
+        readers: &AllowedPeers,
     ) -> Option<Arc<SignedGrant>> {
         let before = sent.or_else(|| cx.grants.get(cx.me, self.offer.name()))?;
         let last = before.statement();

@@ -92,9 +92,9 @@ impl Forks {
             About::Messages(source) => Want::Messages { filter: source.filter.clone(), watermarks: Vec::new() },
             About::Bucket(_) => Want::Bucket,
         };
-        // Without a hash to match (`held`), the peer starts at its own operation with this number. That proves a fork
+        // Without a hash to match (`previous`), the peer starts at its own operation with this number. That proves a fork
         // if it differs from `own`, and the next one does if it does not link back to `own`.
-        let pull = Pull { log: replica.log, next: end, held: None, want };
+        let pull = Pull { log: replica.log, next: end, previous: None, want };
         let (mut writer, mut reader) = stream::open(connection).await.ok()?;
         writer.send(&Frame::Pull(pull)).await.ok()?;
         for _ in 0..2 {

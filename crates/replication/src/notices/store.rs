@@ -10,7 +10,7 @@ use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use tokio::sync::watch;
 
 use super::format::Notices;
@@ -24,7 +24,7 @@ const MAX_AUTHORS: usize = 1024;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicationNotices {
     pub id: String,
-    pub readers: Readers,
+    pub readers: AllowedPeers,
     pub notices: Notices,
 }
 

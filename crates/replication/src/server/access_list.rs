@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use parking_lot::{Mutex, RwLock};
 use rhio_core::id::{OpSeq, PublicKey};
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::subject::Filter;
 
 /// A peer with at least one session.
@@ -22,7 +22,7 @@ pub struct Reader {
 
 #[derive(Debug)]
 pub struct AccessList {
-    allowed: RwLock<Readers>,
+    allowed: RwLock<AllowedPeers>,
     changed: Mutex<SystemTime>,
     sessions: Arc<Mutex<Sessions>>,
 }
@@ -37,7 +37,7 @@ struct Sessions {
 }
 
 impl AccessList {
-    pub fn new(readers: Readers) -> Self {
+    pub fn new(readers: AllowedPeers) -> Self {
         Self { allowed: RwLock::new(readers), changed: Mutex::new(SystemTime::now()), sessions: Arc::default() }
     }
 
@@ -47,14 +47,14 @@ impl AccessList {
 
     /// Whether any peer may read.
     pub fn is_open(&self) -> bool {
-        matches!(*self.allowed.read(), Readers::Anyone)
+        matches!(*self.allowed.read(), AllowedPeers::Anyone)
     }
 
-    pub fn allowed(&self) -> Readers {
+    pub fn allowed(&self) -> AllowedPeers {
         self.allowed.read().clone()
     }
 
-    pub fn set_allowed(&self, readers: Readers) {
+    pub fn set_allowed(&self, readers: AllowedPeers) {
         *self.allowed.write() = readers;
         *self.changed.lock() = SystemTime::now();
     }
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_reader_is_listed_once_while_it_reads() {
-        let access_list = AccessList::new(Readers::Anyone);
+        let access_list = AccessList::new(AllowedPeers::Anyone);
         let peer = p2panda_core::SigningKey::from_bytes(&[7; 32]).verifying_key().into();
         let first = access_list.register(peer, None);
         let second = access_list.register(peer, None);

@@ -255,8 +255,8 @@ impl Router {
     }
 }
 
-fn copies(held: &LogReplicas) -> Vec<Log> {
-    held.all().iter().map(|of| Log { descriptor: of.descriptor.clone(), subject: of.subject.clone() }).collect()
+fn copies(stored: &LogReplicas) -> Vec<Log> {
+    stored.all().iter().map(|of| Log { descriptor: of.descriptor.clone(), subject: of.subject.clone() }).collect()
 }
 
 fn descriptors(publication: &Publication) -> Vec<LogDescriptor> {

@@ -11,7 +11,7 @@ use anyhow::anyhow;
 use rhio_api::model::{self, MissingReason, MissingUnit, ReaderReceipt, ReceiptState};
 use rhio_api::times::rfc3339;
 use rhio_core::id::{LogId, PublicKey};
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::receipts::missing::{Missing, MissingItems, Reason};
 use rhio_core::subject::Filter;
 use rhio_messages::publication::Publication;
@@ -30,8 +30,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A publication's readers, each with the time of its last receipt: those that are listed, are reading, or have signed.
 fn readers(cx: &Contexts, access_list: &AccessList, logs: &[LogId]) -> BTreeMap<PublicKey, Option<u64>> {
     let listed = match access_list.allowed() {
-        Readers::Listed(listed) => listed,
-        Readers::Anyone => BTreeSet::new(),
+        AllowedPeers::Listed(listed) => listed,
+        AllowedPeers::Anyone => BTreeSet::new(),
     };
     let reading = access_list.list().into_iter().map(|reader| reader.peer);
     let mut readers: BTreeMap<_, _> = listed.into_iter().chain(reading).map(|peer| (peer, None)).collect();

@@ -7,7 +7,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
-use rhio_blobs::bucket::{Condition, Content, Labels};
+use rhio_blobs::bucket::{Condition, Content, ObjectMetadata};
 use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
 use rhio_core::subject::Filter;
@@ -138,7 +138,7 @@ async fn mark_bucket(
     let name = marker_name(&cx.replication.me, &subscription.id());
     let key = ObjectKey::new(format!("{}{separator}{name}", keys.prefix))?;
     let local = keys.local(&key)?;
-    bucket.put(&local, Content::from_bytes(Bytes::new()), &Labels::default(), &Condition::None).await?;
+    bucket.put(&local, Content::from_bytes(Bytes::new()), &ObjectMetadata::default(), &Condition::None).await?;
     let outcome = requester.hold(Marker::Object(key.to_string())).await;
     if let Err(error) = bucket.delete(&local).await {
         debug!(parent: subscription.status.span(), key = %local, %error, "failed to delete a probe object");

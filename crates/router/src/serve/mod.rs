@@ -234,9 +234,9 @@ async fn serve_pull(cx: &Contexts, mut incoming: Incoming, pull: Pull) -> Result
 }
 
 async fn route_pull(cx: &Contexts, incoming: &mut Incoming, pull: Pull) -> Result<(), SessionError> {
-    let Pull { log, next, held, want } = pull;
+    let Pull { log, next, previous, want } = pull;
     let peer = incoming.peer;
-    let request = LogRequest { log, next, held };
+    let request = LogRequest { log, next, previous };
     if want == Want::Settle {
         // A recovering author requests its own log. It gets every stored copy, including those of removed
         // subscriptions.
@@ -266,7 +266,7 @@ async fn route_pull(cx: &Contexts, incoming: &mut Incoming, pull: Pull) -> Resul
             serve_catalog(objects, incoming, &request, subscription, replica).await
         }
         // A subscriber that compares its copy with this node's names no hash.
-        (None, None) if held.is_none() => {
+        (None, None) if previous.is_none() => {
             Box::pin(lost_epochs::check(cx, incoming, log)).await?;
             Err(unavailable)
         }

@@ -109,24 +109,24 @@ impl Game {
 
     /// What an honest provider sends next, if the applier still follows the honest log.
     pub fn honest(&self, u: &mut Unstructured<'_>) -> Result<Option<Batch>> {
-        let sealed = match self.pruned_to {
+        let signed = match self.pruned_to {
             // An author that signed nonsense has no honest log to go on with.
             Some(first) => self.world.at(first).filter(|_| self.head().is_none_or(|head| self.world.holds(head))),
             None => self.world.behind(self.head()),
         };
-        sealed.map(|sealed| self.served(u, sealed)).transpose()
+        signed.map(|signed| self.served(u, signed)).transpose()
     }
 
     /// An operation of the honest log, whether it fits or not.
     pub fn any_batch(&self, u: &mut Unstructured<'_>) -> Result<Batch> {
-        let sealed = &self.world.log[u.choose_index(self.world.log.len())?];
-        self.served(u, sealed)
+        let signed = &self.world.log[u.choose_index(self.world.log.len())?];
+        self.served(u, signed)
     }
 
-    fn served(&self, u: &mut Unstructured<'_>, sealed: &rhio_core::log::tail::SignedBatch) -> Result<Batch> {
+    fn served(&self, u: &mut Unstructured<'_>, signed: &rhio_core::log::tail::SignedBatch) -> Result<Batch> {
         let selection = Selection::new(self.filter.clone(), self.watermarks.clone(), &self.world.filter);
-        let there = session::source(u, &sealed.records)?;
-        let selected = selection.select(&sealed.operation, &there);
+        let there = session::source(u, &signed.records)?;
+        let selected = selection.select(&signed.operation, &there);
         let slot = |selected: Selected| match selected {
             Selected::Gone | Selected::Dropped => Slot::Gone,
             Selected::LeftOut | Selected::Outside => Slot::LeftOut,
@@ -134,7 +134,7 @@ impl Game {
             Selected::Proven(_) => unreachable!("only holders prove what they leave out"),
         };
         let slots = selected.into_iter().map(slot).collect();
-        Ok(batches::travel(Batch { operation: sealed.operation.raw().clone(), slots, omission: None }))
+        Ok(batches::travel(Batch { operation: signed.operation.raw().clone(), slots, omission: None }))
     }
 
     /// What an honest provider sends is taken.
@@ -203,12 +203,12 @@ impl Game {
                 }
                 Slot::Proven(subject, proof) => {
                     assert_eq!(proof.digest(subject), entry.digest, "a proof of something else was let through");
-                    let held = self.watermarks.iter().any(|floor| floor.holds(position, subject));
+                    let held = self.watermarks.iter().any(|watermark| watermark.holds(position, subject));
                     assert!(held || !self.filter.matches(subject), "a record was held back unnoticed");
                 }
                 Slot::Present(record, _) => {
                     assert_eq!(record.digest(), entry.digest, "a record that was not signed was let through");
-                    if !self.watermarks.iter().any(|floor| floor.holds(position, record.subject())) {
+                    if !self.watermarks.iter().any(|watermark| watermark.holds(position, record.subject())) {
                         wanted.push(position);
                     }
                 }

@@ -60,13 +60,13 @@ fn slot(u: &mut Unstructured<'_>, game: &Game) -> Result<Slot> {
         0 => Slot::Gone,
         1 => Slot::LeftOut,
         4 => {
-            let sealed = &game.world().log[u.choose_index(game.world().log.len())?];
-            proven(&sealed.records[u.choose_index(sealed.records.len())?].record)
+            let signed = &game.world().log[u.choose_index(game.world().log.len())?];
+            proven(&signed.records[u.choose_index(signed.records.len())?].record)
         }
         2 => present(&world::record(u, &game.world().filter)?),
         _ => {
-            let sealed = &game.world().log[u.choose_index(game.world().log.len())?];
-            present(&sealed.records[u.choose_index(sealed.records.len())?].record)
+            let signed = &game.world().log[u.choose_index(game.world().log.len())?];
+            present(&signed.records[u.choose_index(signed.records.len())?].record)
         }
     })
 }

@@ -1,4 +1,4 @@
-//! The author's side: seals what its stream holds, and lets others read.
+//! The author's side: signs what its stream holds, and lets others read.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -46,7 +46,7 @@ pub async fn run(cx: Cx, filter: Filter) {
             Ok(start) => {
                 open(&nats, &shared, &start);
                 cx.touch();
-                seal(&cx, &nats, &shared, &mut memory, start).await
+                sign(&cx, &nats, &shared, &mut memory, start).await
             }
             Err(end) => end,
         };
@@ -79,9 +79,9 @@ fn open(nats: &Nats, shared: &Rc<RefCell<Shared>>, start: &Writable) {
     shared.nats = Some(nats.clone());
 }
 
-async fn seal(cx: &Cx, nats: &Nats, shared: &Rc<RefCell<Shared>>, memory: &mut Memory, start: Writable) -> End {
+async fn sign(cx: &Cx, nats: &Nats, shared: &Rc<RefCell<Shared>>, memory: &mut Memory, start: Writable) -> End {
     let mut ingest = begin(cx, &start, memory);
-    let Err(end) = try_seal(cx, nats, shared, memory, start, &mut ingest).await;
+    let Err(end) = try_sign(cx, nats, shared, memory, start, &mut ingest).await;
     memory.losses = ingest.finish();
     end
 }
@@ -146,7 +146,7 @@ fn release_early(cx: &Cx, shared: &Rc<RefCell<Shared>>, delivered: &[SourceRecor
 
 fn begin(cx: &Cx, start: &Writable, memory: &Memory) -> Ingest<u64> {
     let (mut tail, mut after) = (start.tail, start.after);
-    if cx.with(|w| w.config.broken == Some(Broken::SealAgain)) {
+    if cx.with(|w| w.config.broken == Some(Broken::SignAgain)) {
         (tail.through, after) = Default::default();
     }
     let signer = Signer::new(cx.with(|w| w.key(cx.node)), start.descriptor.clone(), tail, after);
@@ -164,7 +164,7 @@ fn begin(cx: &Cx, start: &Writable, memory: &Memory) -> Ingest<u64> {
     Ingest::new(signer, AckLedger::new(capacity, SourceSeq(1), cx.now() / MS), &start.closed, source, memory.losses)
 }
 
-async fn try_seal(
+async fn try_sign(
     cx: &Cx,
     nats: &Nats,
     shared: &Rc<RefCell<Shared>>,
@@ -175,7 +175,7 @@ async fn try_seal(
     let Writable { descriptor, tail, after, state_seq: mut expected, .. } = start;
     let (queue, prune, broken) = cx.with(|w| (w.config.queue.clone(), w.config.prune, w.config.broken));
     let subject = ops_subject(descriptor.author, descriptor.id());
-    let next = if broken == Some(Broken::SealAgain) { 1 } else { after.max(tail.through).seq.0 + 1 };
+    let next = if broken == Some(Broken::SignAgain) { 1 } else { after.max(tail.through).seq.0 + 1 };
     let mut ordered = OrderedReader { next, has_more: true, fetching: None };
     let mut queue = match queue {
         Some(queue) => Some(QueueReader::open(cx, nats, &queue, next, memory.created).await?),
@@ -198,10 +198,10 @@ async fn try_seal(
                 // Another process appended. Recovery finds out what is there.
                 _ => return Err(End::Doubt),
             }
-            if let Some(sealed) = ingest.stored()
+            if let Some(signed) = ingest.stored()
                 && broken != Some(Broken::ReleaseEarly)
             {
-                shared.borrow_mut().release(sealed);
+                shared.borrow_mut().release(signed);
                 cx.touch();
             }
         }

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use rhio_core::id::SourceSeq;
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, RetainedRange, SignedGrant};
 use rhio_core::subject::Filter;
 use rhio_messages_proto::publisher::signer::{TailRecord, tail_record};
@@ -29,7 +29,7 @@ pub async fn keep(cx: Cx, filter: Filter, shared: Rc<RefCell<Shared>>) {
                 let may_read = (1..w.sites.len()).filter(|reader| !w.revoked.contains_key(reader));
                 let keys = may_read.map(|reader| w.public_key(reader)).collect();
                 let valid_for = w.config.replicas.as_ref().map_or(0, |replicas| replicas.valid_for);
-                (w.key(cx.node), Readers::Listed(keys), valid_for)
+                (w.key(cx.node), AllowedPeers::Listed(keys), valid_for)
             });
             let version = cx.now() / MS;
             let (offer, admission) = (

@@ -49,7 +49,7 @@ pub fn head(operations: &Operations) -> Option<Head> {
 /// Begins to serve a copy from where the reader is.
 pub fn open(operations: &Operations, pull: &Pull) -> Result<Session, Over> {
     let before = pull.next.0.checked_sub(1).and_then(|before| operations.get(&OpSeq(before))).map(Operation::hash);
-    Session::open((pull.next, pull.held), head(operations), before).map_err(|_| Over)
+    Session::open((pull.next, pull.previous), head(operations), before).map_err(|_| Over)
 }
 
 /// Records the subscriber's acknowledgements.

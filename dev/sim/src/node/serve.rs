@@ -137,7 +137,7 @@ async fn serve(
     let Want::Messages { filter, watermarks } = pull.want else { return Err(CloseCode::Protocol) };
     let wanted = RequestedPayloads::new(&filter, &watermarks);
     let selection = Selection::new(filter, watermarks, &source(&own.descriptor).filter);
-    let mut session = match Session::open((pull.next, pull.held), own.tail.head, before) {
+    let mut session = match Session::open((pull.next, pull.previous), own.tail.head, before) {
         Ok(session) => session,
         Err(refusal) => {
             cx.note(|| format!("refuses to serve {id:?}: {refusal:?}"));

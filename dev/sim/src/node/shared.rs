@@ -1,4 +1,4 @@
-//! What sealing, serving and recovery of one author share.
+//! What signing, serving and recovery of one author share.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -20,7 +20,7 @@ use crate::network::Connection;
 /// Batches that are kept for readers that follow closely.
 const RING: usize = 4;
 
-/// Why the author stops sealing, and begins with recovery again.
+/// Why the author stops signing, and begins with recovery again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// NATS did not answer, or anything else is in doubt.
@@ -49,7 +49,7 @@ pub struct OwnLog {
     pub closed: bool,
 }
 
-/// What sealing and the sessions share.
+/// What signing and the sessions share.
 #[derive(Default)]
 pub struct Shared {
     /// Counts recoveries. A session ends with the one that it was begun under: what it would send may be forgotten.
@@ -81,11 +81,11 @@ impl Shared {
     }
 
     /// Lets sessions have an operation and its records.
-    pub fn release(&mut self, sealed: SignedBatch) {
-        if let Some(log) = self.logs.get_mut(&sealed.operation.log()) {
-            log.tail = Tail::after(&sealed.operation);
+    pub fn release(&mut self, signed: SignedBatch) {
+        if let Some(log) = self.logs.get_mut(&signed.operation.log()) {
+            log.tail = Tail::after(&signed.operation);
         }
-        self.ring.push_back(Rc::new(sealed));
+        self.ring.push_back(Rc::new(signed));
         if self.ring.len() > RING {
             self.ring.pop_front();
         }

@@ -7,7 +7,7 @@ use p2panda_core::SigningKey;
 use rhio_core::id::{LogId, OpHash, OpSeq, PublicKey};
 use rhio_core::log::operation::Head;
 use rhio_core::log::total::Total;
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::peers::address_book::AddressBook;
 use rhio_core::peers::advertisement::{Advertisement, Advertisements, SignedAdvertisement};
 use rhio_core::peers::introduction::Introductions;
@@ -152,7 +152,7 @@ impl Fleet {
         let site = &mut self.sites[me];
         if now == site.starts_at && self.topology.has_discovery() {
             site.book.set_known(&site.known);
-            let (version, known) = (site.book.next_version(now), Readers::Listed(site.known.clone()));
+            let (version, known) = (site.book.next_version(now), AllowedPeers::Listed(site.known.clone()));
             let salt = std::array::from_fn(|_| self.rng.bits() as u8);
             let record = PeerRecord::new(version, &known, salt, &[address(me)]);
             site.book.set_own(SignedPeerRecord::sign(&site.signing, record), now);

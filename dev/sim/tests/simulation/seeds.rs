@@ -315,11 +315,11 @@ broken_rules! {
         acknowledge_before_commit: AcknowledgeBeforeCommit violates CheckpointBeforeAck, seed 0;
         skip_scan: SkipScan violates Once, seed 2;
         skip_presence: SkipPresence violates Delivered, seed 7;
-        ignore_floors: IgnoreFloors violates Once, seed 104;
+        ignore_watermarks: IgnoreWatermarks violates Once, seed 104;
         no_compare_and_set: NoCompareAndSet violates NoFork, seed 2;
         release_early: ReleaseEarly violates NoFork, seed 2;
         skip_recall: SkipRecall violates NoFork, seed 2;
-        seal_again: SealAgain violates ValidFrames, seed 1;
+        sign_again: SignAgain violates ValidFrames, seed 1;
         send_anything: SendAnything violates ValidFrames, seed 9;
         skip_tail_record: SkipTailRecord violates Delivered, seed 7;
         skip_claim: SkipClaim violates Once, seed 6;

@@ -10,7 +10,7 @@
 //!
 //! - `tmp/`: files that are being written;
 //! - `uploads/<bucket>/<id>/`: multipart uploads;
-//! - `notes/<bucket>/`: sidecar files, which hold each object version's metadata (its [`Labels`]);
+//! - `notes/<bucket>/`: sidecar files, which hold each object version's metadata (its [`ObjectMetadata`]);
 //! - `born/<bucket>`: the creation time of a destination bucket, to detect that it was re-created.
 
 mod aside;
@@ -41,8 +41,8 @@ use rhio_core::object::ObjectKey;
 use thiserror::Error;
 
 use super::{
-    Bucket, BucketError, Changes, Condition, Content, Denied, Etag, Labels, Limits, ListedUpload, Object, Page, Part,
-    Upload, Written,
+    Bucket, BucketError, Changes, Condition, Content, Denied, Etag, Limits, ListedUpload, Object, ObjectMetadata, Page,
+    Part, Upload, Written,
 };
 use links::RemovedLinks;
 use list::SuspendedWalks;
@@ -284,8 +284,8 @@ impl Bucket for FolderBucket {
     }
 
     fn limits(&self) -> Limits {
-        // `held` is the size up to which a write is buffered in memory. Files are always streamed.
-        Limits { min_part: MIN_PART, max_parts: MAX_PARTS, max_put: MAX_PUT, max_copy: MAX_PUT, held: 0 }
+        // Files are always streamed.
+        Limits { min_part: MIN_PART, max_parts: MAX_PARTS, max_put: MAX_PUT, max_copy: MAX_PUT, max_buffered: 0 }
     }
 
     /// Lists one page. `from` is the cursor that the previous page returned.
@@ -354,50 +354,55 @@ impl Bucket for FolderBucket {
         &self,
         key: &ObjectKey,
         content: Content,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
         let file = self.dir.write_temporary(content).await?;
         let key = key.clone();
-        let labels = labels.clone();
+        let metadata = metadata.clone();
         let condition = condition.clone();
         self.run_blocking(move |dir| {
-            dir.install(file.path(), &key, &labels, &condition, write::Provenance::Written).map(verified)
+            dir.install(file.path(), &key, &metadata, &condition, write::Provenance::Written).map(verified)
         })
         .await
     }
 
-    /// Copies the `source` key and version to `key` in the same bucket, with new labels and not marked as adopted.
+    /// Copies the `source` key and version to `key` in the same bucket, with new metadata and not marked as adopted.
     async fn copy(
         &self,
         source: (&ObjectKey, &Etag),
         key: &ObjectKey,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
         let from = source.0.clone();
         let version = source.1.clone();
         let key = key.clone();
-        let labels = labels.clone();
+        let metadata = metadata.clone();
         let condition = condition.clone();
         // Two steps, so that a copy that is dropped meanwhile is not installed.
         let file = self.run_blocking(move |dir| dir.copy_to_temporary(&from, &version)).await?;
         self.run_blocking(move |dir| {
-            dir.install(file.path(), &key, &labels, &condition, write::Provenance::Written).map(verified)
+            dir.install(file.path(), &key, &metadata, &condition, write::Provenance::Written).map(verified)
         })
         .await
     }
 
     /// Takes over an application's file that equals the replicated object, replacing it with a copy marked as adopted.
-    async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
+    async fn adopt(
+        &self,
+        key: &ObjectKey,
+        version: &Etag,
+        metadata: &ObjectMetadata,
+    ) -> Result<Written<Etag>, BucketError> {
         let from = key.clone();
         let source = version.clone();
         let file = self.run_blocking(move |dir| dir.copy_to_temporary(&from, &source)).await?;
         let key = key.clone();
-        let labels = labels.clone();
+        let metadata = metadata.clone();
         let condition = Condition::Is(version.clone());
         self.run_blocking(move |dir| {
-            dir.install(file.path(), &key, &labels, &condition, write::Provenance::Adopted).map(verified)
+            dir.install(file.path(), &key, &metadata, &condition, write::Provenance::Adopted).map(verified)
         })
         .await
     }
@@ -420,10 +425,10 @@ impl Bucket for FolderBucket {
     }
 
     /// Creates a multipart upload.
-    async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
+    async fn begin(&self, key: &ObjectKey, metadata: &ObjectMetadata) -> Result<Upload, BucketError> {
         let key = key.clone();
-        let labels = labels.clone();
-        self.run_blocking(move |dir| dir.begin(&key, &labels)).await
+        let metadata = metadata.clone();
+        self.run_blocking(move |dir| dir.begin(&key, &metadata)).await
     }
 
     /// Preallocates `size` bytes for the whole upload, so that a full disk is detected early.
@@ -459,10 +464,12 @@ impl Bucket for FolderBucket {
         let parts = parts.to_vec();
         let condition = condition.clone();
         // Two steps, so that a completion that is dropped during the fsync is not installed.
-        let (folder, labels, key) = self
-            .run_blocking(move |dir| dir.assemble(&upload, &parts).map(|(folder, labels)| (folder, labels, upload.key)))
+        let (folder, metadata, key) = self
+            .run_blocking(move |dir| {
+                dir.assemble(&upload, &parts).map(|(folder, metadata)| (folder, metadata, upload.key))
+            })
             .await?;
-        self.run_blocking(move |dir| dir.complete(&folder, &key, &labels, &condition).map(verified)).await
+        self.run_blocking(move |dir| dir.complete(&folder, &key, &metadata, &condition).map(verified)).await
     }
 
     async fn abort(&self, upload: &Upload) -> Result<(), BucketError> {

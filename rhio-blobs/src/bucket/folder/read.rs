@@ -13,7 +13,7 @@ use bytes::Bytes;
 use rhio_core::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey};
 
 use super::BucketDir;
-use crate::bucket::{BodyError, BucketError, Content, Etag, Labels, Object};
+use crate::bucket::{BodyError, BucketError, Content, Etag, Object, ObjectMetadata};
 
 /// The size of one read, in bytes.
 const CHUNK_LEN: u64 = 256 << 10;
@@ -117,12 +117,12 @@ impl BucketDir {
     }
 
     pub(super) fn describe(&self, key: &ObjectKey, file: &Metadata) -> Result<Object, BucketError> {
-        let Labels { attributes, origin, .. } = match self.read_sidecar(key, file)? {
+        let ObjectMetadata { attributes, origin, .. } = match self.read_sidecar(key, file)? {
             Some(sidecar) => sidecar.into(),
             // An application's file.
-            None => Labels {
+            None => ObjectMetadata {
                 attributes: Attributes::keep(mtime(file).map(|time| (MTIME_ATTRIBUTE.to_owned(), time))),
-                ..Labels::default()
+                ..ObjectMetadata::default()
             },
         };
         Ok(Object {

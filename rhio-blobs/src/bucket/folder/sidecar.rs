@@ -1,5 +1,5 @@
 //! Sidecar files, which hold what S3 would store as object metadata, for a directory tree that serves as a bucket. That
-//! is an object's [`Labels`]: its replicated attributes, and its origin (content hash and publisher's key). They are
+//! is an object's [`ObjectMetadata`]: its replicated attributes, and its origin (content hash and publisher's key). They are
 //! JSON files in rhio's state directory, one for each version of an object that rhio wrote.
 //!
 //! A sidecar is written before its file is renamed into place, and removed only after the next version is. Every
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::BucketDir;
 use super::read::{ctime, etag, fingerprint, is_absent};
 use super::write::{Provenance, sync_folder, unique_id};
-use crate::bucket::{BucketError, Labels, Origin};
+use crate::bucket::{BucketError, ObjectMetadata, Origin};
 
 /// Larger sidecars are ignored. In bytes.
 const MAX_SIDECAR_LEN: u64 = 64 << 10;
@@ -46,16 +46,16 @@ pub(super) struct Sidecar {
     is_adopted: bool,
 }
 
-impl From<&Labels> for Sidecar {
-    fn from(labels: &Labels) -> Self {
-        let attributes = labels.attributes.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let origin = labels.origin.clone();
+impl From<&ObjectMetadata> for Sidecar {
+    fn from(metadata: &ObjectMetadata) -> Self {
+        let attributes = metadata.attributes.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let origin = metadata.origin.clone();
         let (hash, author) = origin.map(|origin| (origin.hash, origin.author)).unzip();
-        Self { attributes, hash, author, modified: labels.modified, ..Self::default() }
+        Self { attributes, hash, author, modified: metadata.modified, ..Self::default() }
     }
 }
 
-impl From<Sidecar> for Labels {
+impl From<Sidecar> for ObjectMetadata {
     fn from(sidecar: Sidecar) -> Self {
         let kept = Attributes::keep(sidecar.attributes);
         let attributes = kept.digest();
@@ -159,10 +159,10 @@ impl BucketDir {
         &self,
         key: &ObjectKey,
         file: &Metadata,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
         provenance: Provenance,
     ) -> Result<(), BucketError> {
-        if *labels == Labels::default() {
+        if *metadata == ObjectMetadata::default() {
             return Ok(());
         }
         let folder = self.sidecar_dir(key);
@@ -170,7 +170,7 @@ impl BucketDir {
             fs::create_dir_all(&folder)?;
             let mut sidecar = File::create(folder.join(fingerprint(file)))?;
             let is_adopted = provenance == Provenance::Adopted;
-            sidecar.write_all(&serde_json::to_vec(&Sidecar { is_adopted, ..Sidecar::from(labels) })?)?;
+            sidecar.write_all(&serde_json::to_vec(&Sidecar { is_adopted, ..Sidecar::from(metadata) })?)?;
             sidecar.sync_all()?;
             // The directory and its parent may be new.
             folder.ancestors().take(3).try_for_each(sync_folder)
@@ -186,7 +186,7 @@ impl BucketDir {
             sidecar.changed = Some(ctime(file));
             self.replace_sidecar(key, file, &serde_json::to_vec(&sidecar)?)
         };
-        // An object without labels has no sidecar.
+        // An object without metadata has no sidecar.
         let _ = bind();
     }
 

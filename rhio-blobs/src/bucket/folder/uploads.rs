@@ -1,6 +1,6 @@
 //! Multipart uploads to a directory tree that serves as a bucket. Each upload has a folder in rhio's state directory.
 //! Parts are written into one data file, a marker file records each durable part, and completion renames the data file
-//! into the bucket. The object's metadata ([`Labels`]) is kept in its JSON form, a [`Sidecar`].
+//! into the bucket. The object's metadata ([`ObjectMetadata`]) is kept in its JSON form, a [`Sidecar`].
 
 use std::fs;
 use std::io::{self, SeekFrom, Write as _};
@@ -16,7 +16,7 @@ use super::read::{is_absent, millis};
 use super::sidecar::Sidecar;
 use super::write::{Provenance, allocate, sync_folder, unique_id, write_content};
 use super::{BucketDir, MAX_PARTS, MAX_PUT};
-use crate::bucket::{BucketError, Condition, Content, Etag, Labels, ListedUpload, Part, Upload};
+use crate::bucket::{BucketError, Condition, Content, Etag, ListedUpload, ObjectMetadata, Part, Upload};
 
 const DATA: &str = "data";
 const INFO: &str = "upload.json";
@@ -48,11 +48,11 @@ impl BucketDir {
         if is_valid { Ok(self.all_uploads().join(&upload.id)) } else { Err(BucketError::NoUpload) }
     }
 
-    pub(super) fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
+    pub(super) fn begin(&self, key: &ObjectKey, metadata: &ObjectMetadata) -> Result<Upload, BucketError> {
         self.check()?;
         let id = unique_id();
         let begun = millis(SystemTime::now());
-        let info = UploadInfo { key: key.as_str().to_owned(), begun, sidecar: Sidecar::from(labels) };
+        let info = UploadInfo { key: key.as_str().to_owned(), begun, sidecar: Sidecar::from(metadata) };
         let write = || {
             let folder = self.create_state_dir("uploads")?.join(&self.name).join(&id);
             fs::create_dir_all(&folder)?;
@@ -135,7 +135,7 @@ impl BucketDir {
     }
 
     /// Checks the parts and syncs the content. Returns the upload's directory and the object's labels.
-    pub(super) fn assemble(&self, upload: &Upload, parts: &[Part]) -> Result<(PathBuf, Labels), BucketError> {
+    pub(super) fn assemble(&self, upload: &Upload, parts: &[Part]) -> Result<(PathBuf, ObjectMetadata), BucketError> {
         let folder = self.upload(upload)?;
         let stored = self.markers(upload)?;
         let mut wanted: Vec<_> = parts.iter().collect();
@@ -171,10 +171,10 @@ impl BucketDir {
         &self,
         folder: &Path,
         key: &ObjectKey,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
         condition: &Condition,
     ) -> Result<Etag, BucketError> {
-        let etag = self.install(&folder.join(DATA), key, labels, condition, Provenance::Written)?;
+        let etag = self.install(&folder.join(DATA), key, metadata, condition, Provenance::Written)?;
         // A leftover has no data file, and so counts as gone.
         let _ = fs::remove_dir_all(folder);
         Ok(etag)

@@ -1,5 +1,5 @@
 //! Writes and deletes objects in a directory tree that serves as a bucket. A file is written to rhio's state directory,
-//! synced, and then moved into the bucket atomically. Its metadata ([`Labels`]) goes into a sidecar file in the state
+//! synced, and then moved into the bucket atomically. Its metadata ([`ObjectMetadata`]) goes into a sidecar file in the state
 //! directory first. A key has one sidecar per version of its file, and those of other versions are then pruned.
 
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::BucketDir;
 use super::read::{etag, fingerprint, is_absent, millis, parse_mtime};
-use crate::bucket::{BucketError, CheckedBody, Condition, Content, Etag, Labels};
+use crate::bucket::{BucketError, CheckedBody, Condition, Content, Etag, ObjectMetadata};
 
 /// A temporary file that has not been modified for this long is abandoned.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
@@ -90,9 +90,9 @@ pub(super) async fn write_content(
 }
 
 /// Sets a file's mtime from its attributes, or else to the modification time at the source.
-fn set_time(file: &Path, labels: &Labels) -> io::Result<()> {
-    let own_time = labels.attributes.get(MTIME_ATTRIBUTE).and_then(parse_mtime);
-    let written = || SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(labels.modified?));
+fn set_time(file: &Path, metadata: &ObjectMetadata) -> io::Result<()> {
+    let own_time = metadata.attributes.get(MTIME_ATTRIBUTE).and_then(parse_mtime);
+    let written = || SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(metadata.modified?));
     match own_time.or_else(written) {
         Some(time) => File::open(file)?.set_times(FileTimes::new().set_modified(time)),
         None => Ok(()),
@@ -152,14 +152,14 @@ impl BucketDir {
         &self,
         file: &Path,
         key: &ObjectKey,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
         condition: &Condition,
         provenance: Provenance,
     ) -> Result<Etag, BucketError> {
         self.check()?;
-        let stat_result = set_time(file, labels).and_then(|()| fs::symlink_metadata(file));
+        let stat_result = set_time(file, metadata).and_then(|()| fs::symlink_metadata(file));
         let new = stat_result.map_err(|e| self.error("stat the file", &e))?;
-        self.write_sidecar(key, &new, labels, provenance)?;
+        self.write_sidecar(key, &new, metadata, provenance)?;
         let path = self.object(key);
         let mut created = 0;
         {

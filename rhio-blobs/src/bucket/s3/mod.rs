@@ -1,5 +1,5 @@
 //! Implements [`Bucket`], rhio's interface to object storage, for an S3-compatible server. A version is an ETag.
-//! [`Labels`] are the metadata and tags to store with an object, including a record that rhio wrote it. A [`Condition`]
+//! [`ObjectMetadata`] holds the metadata and tags to store with an object, including a record that rhio wrote it. A [`Condition`]
 //! is a write's precondition, and [`Written`] says whether a checksum has verified the write.
 //!
 //! Requests are signed with Signature Version 4 in headers, and credentials are refreshed while in use. Object content
@@ -41,8 +41,8 @@ use futures_util::FutureExt as _;
 use rhio_core::object::ObjectKey;
 
 use super::{
-    Bucket, BucketError, Condition, Content, Etag, Labels, Limits, ListedUpload, Object, Page, Part, ServerBehavior,
-    Upload, WriteKind, Written,
+    Bucket, BucketError, Condition, Content, Etag, Limits, ListedUpload, Object, ObjectMetadata, Page, Part,
+    ServerBehavior, Upload, WriteKind, Written,
 };
 use crate::hashing::crc::CrcVerifier;
 pub use client::retry::S3Stats;
@@ -161,19 +161,24 @@ impl S3Bucket {
         &self,
         source: (&ObjectKey, &Etag),
         key: &ObjectKey,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
         condition: &Condition,
         flag: Option<&'static str>,
     ) -> Result<Written<Etag>, BucketError> {
         let size = self.writer().copy_source_size(source.0, source.1).await?;
         self.prober().reject_normalized(key, size).await?;
-        self.guarded(key, WriteKind::Copy, condition).await?.copy(source, key, labels, condition, flag).await
+        self.guarded(key, WriteKind::Copy, condition).await?.copy(source, key, metadata, condition, flag).await
     }
 
-    async fn create_upload(&self, key: &ObjectKey, labels: &Labels, part_size: u64) -> Result<Upload, BucketError> {
+    async fn create_upload(
+        &self,
+        key: &ObjectKey,
+        metadata: &ObjectMetadata,
+        part_size: u64,
+    ) -> Result<Upload, BucketError> {
         // Fails if the server would rewrite the key. Size 1 means not empty: an empty `d/` is a valid folder marker.
         self.prober().reject_normalized(key, 1).await?;
-        self.uploader().create(key, labels, part_size).await
+        self.uploader().create(key, metadata, part_size).await
     }
 }
 
@@ -244,12 +249,12 @@ impl Bucket for S3Bucket {
         &self,
         key: &ObjectKey,
         content: Content,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
         limits::check_size(content.len, "PutObject")?;
         self.prober().reject_normalized(key, content.len).await?;
-        self.guarded(key, WriteKind::Put, condition).await?.put(key, content, labels, condition).await
+        self.guarded(key, WriteKind::Put, condition).await?.put(key, content, metadata, condition).await
     }
 
     /// Copies the `source` key and version to `key` in the same bucket, with new labels.
@@ -257,15 +262,20 @@ impl Bucket for S3Bucket {
         &self,
         source: (&ObjectKey, &Etag),
         key: &ObjectKey,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        self.copy_object(source, key, labels, condition, None).await
+        self.copy_object(source, key, metadata, condition, None).await
     }
 
     /// Takes over an application's object that equals the replicated one, by copying it onto itself with a flag.
-    async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
-        self.copy_object((key, version), key, labels, &Condition::Is(version.clone()), Some(ADOPTED_ATTRIBUTE)).await
+    async fn adopt(
+        &self,
+        key: &ObjectKey,
+        version: &Etag,
+        metadata: &ObjectMetadata,
+    ) -> Result<Written<Etag>, BucketError> {
+        self.copy_object((key, version), key, metadata, &Condition::Is(version.clone()), Some(ADOPTED_ATTRIBUTE)).await
     }
 
     async fn is_adopted(&self, key: &ObjectKey) -> Result<bool, BucketError> {
@@ -318,14 +328,19 @@ impl Bucket for S3Bucket {
         Ok(self.prober().keeps_stale_metadata(key).await)
     }
 
-    async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
+    async fn begin(&self, key: &ObjectKey, metadata: &ObjectMetadata) -> Result<Upload, BucketError> {
         // Creates a multipart upload for the largest part size. Such parts are streamed, and get no CRC.
-        self.create_upload(key, labels, MAX_PUT).await
+        self.create_upload(key, metadata, MAX_PUT).await
     }
 
     /// Creates a multipart upload whose parts have at most `part_size` bytes.
-    async fn begin_sized(&self, key: &ObjectKey, labels: &Labels, part_size: u64) -> Result<Upload, BucketError> {
-        self.create_upload(key, labels, part_size).await
+    async fn begin_sized(
+        &self,
+        key: &ObjectKey,
+        metadata: &ObjectMetadata,
+        part_size: u64,
+    ) -> Result<Upload, BucketError> {
+        self.create_upload(key, metadata, part_size).await
     }
 
     async fn put_part(

@@ -25,7 +25,7 @@ use super::protocol::PROBE_PREFIX;
 use super::protocol::error::is_permission_denied;
 use super::read::{Reader, lookup};
 use super::write::{Writer, delete};
-use crate::bucket::{BucketError, Condition, Content, Etag, Labels, ServerBehavior};
+use crate::bucket::{BucketError, Condition, Content, Etag, ObjectMetadata, ServerBehavior};
 
 /// How often a probe runs if another node's probe interferes.
 const MAX_ATTEMPTS: usize = 3;
@@ -74,9 +74,14 @@ impl<'a> Prober<'a> {
         Ok(value)
     }
 
-    async fn write(&self, key: &ObjectKey, labels: &Labels, condition: &Condition) -> Result<Etag, BucketError> {
+    async fn write(
+        &self,
+        key: &ObjectKey,
+        metadata: &ObjectMetadata,
+        condition: &Condition,
+    ) -> Result<Etag, BucketError> {
         // Boxed, because the future of every write contains a probe's.
-        Ok(Box::pin(self.writer.put(key, Content::from_bytes("1".into()), labels, condition)).await?.what)
+        Ok(Box::pin(self.writer.put(key, Content::from_bytes("1".into()), metadata, condition)).await?.what)
     }
 
     async fn remove(&self, key: &ObjectKey) {
@@ -224,16 +229,16 @@ async fn is_preserved(prober: &Prober<'_>, shape: KeyShape, folder: String) -> R
     // replicated. A unique hash distinguishes it from another node's probe.
     let seed = format!("{:?}", (std::process::id(), SystemTime::now()));
     let hash = blake3::hash(seed.as_bytes()).to_hex().to_string();
-    let labels = Labels::of_author(Attributes::default(), hash, "0".repeat(64));
+    let metadata = ObjectMetadata::of_author(Attributes::default(), hash, "0".repeat(64));
     for _ in 0..MAX_ATTEMPTS {
-        prober.write(&probe, &labels, &Condition::None).await?;
+        prober.write(&probe, &metadata, &Condition::None).await?;
         let is_normalized = prober.reader().head_boxed(&normalized).await?.is_some();
         let stored = Box::pin(prober.reader().stat(&probe)).await?;
         prober.remove(&probe).await;
         match stored {
             _ if is_normalized => return Ok(false),
             // A server may drop the metadata.
-            Some(object) if object.origin.is_none() || object.origin == labels.origin => return Ok(object.size == 1),
+            Some(object) if object.origin.is_none() || object.origin == metadata.origin => return Ok(object.size == 1),
             // Another node is probing too.
             _ => {}
         }
@@ -243,8 +248,10 @@ async fn is_preserved(prober: &Prober<'_>, shape: KeyShape, folder: String) -> R
 
 async fn probe_metadata(prober: &Prober<'_>, folder: String) -> Result<bool, BucketError> {
     let probe = key_of(format!("{folder}{PROBE_PREFIX}"))?;
-    let with_attribute =
-        Labels { attributes: Attributes::keep([(TEST_ATTRIBUTE.to_owned(), "1".to_owned())]), ..Labels::default() };
+    let with_attribute = ObjectMetadata {
+        attributes: Attributes::keep([(TEST_ATTRIBUTE.to_owned(), "1".to_owned())]),
+        ..ObjectMetadata::default()
+    };
     for _ in 0..MAX_ATTEMPTS {
         let first = match prober.write(&probe, &with_attribute, &Condition::None).await {
             // Nothing can be overwritten in this bucket.
@@ -252,7 +259,7 @@ async fn probe_metadata(prober: &Prober<'_>, folder: String) -> Result<bool, Buc
             written => written?,
         };
         // No metadata at all: a server may replace all of it as soon as there is any.
-        match prober.write(&probe, &Labels::default(), &Condition::Is(first)).await {
+        match prober.write(&probe, &ObjectMetadata::default(), &Condition::Is(first)).await {
             Err(BucketError::Retained(_)) => return Ok(false),
             // Another node's probe has deleted it.
             Err(BucketError::Conflict | BucketError::Changed) => continue,
@@ -270,9 +277,9 @@ async fn probe_metadata(prober: &Prober<'_>, folder: String) -> Result<bool, Buc
 async fn probe_nesting(prober: &Prober<'_>, folder: String) -> Result<bool, BucketError> {
     let parent = key_of(format!("{folder}{PROBE_PREFIX}-n"))?;
     let child = key_of(format!("{parent}/k"))?;
-    prober.write(&parent, &Labels::default(), &Condition::None).await?;
+    prober.write(&parent, &ObjectMetadata::default(), &Condition::None).await?;
     let is_hidden = async {
-        prober.write(&child, &Labels::default(), &Condition::None).await?;
+        prober.write(&child, &ObjectMetadata::default(), &Condition::None).await?;
         let listed = first_keys(prober, parent.as_str()).await?;
         Ok(!listed.contains(&child) && prober.reader().head_boxed(&child).await?.is_some())
     };

@@ -1,6 +1,6 @@
 //! Content headers, user metadata, tags and origins on real servers.
 
-use rhio_blobs::bucket::{BucketError, Condition, Labels, Object};
+use rhio_blobs::bucket::{BucketError, Condition, Object, ObjectMetadata};
 use rhio_core::object::Attributes;
 
 use crate::bucket::setup::{Fixture, content, get, key, pattern};
@@ -40,21 +40,21 @@ async fn described(fixture: &Fixture, name: &str) -> Object {
 }
 
 async fn every_attribute_round_trips(fixture: &Fixture) {
-    let labels = Labels { attributes: everything(), ..Labels::default() };
-    let put = fixture.bucket.put(&key("put"), content("v"), &labels, &Condition::None).await.unwrap();
-    let upload = fixture.bucket.begin(&key("parts"), &labels).await.unwrap();
+    let metadata = ObjectMetadata { attributes: everything(), ..ObjectMetadata::default() };
+    let put = fixture.bucket.put(&key("put"), content("v"), &metadata, &Condition::None).await.unwrap();
+    let upload = fixture.bucket.begin(&key("parts"), &metadata).await.unwrap();
     let part = fixture.bucket.put_part(&upload, 1, 0, content("v")).await.unwrap().what;
     fixture.bucket.complete(&upload, &[part], &Condition::None).await.unwrap();
-    fixture.bucket.copy((&key("put"), &put.what), &key("copy"), &labels, &Condition::None).await.unwrap();
+    fixture.bucket.copy((&key("put"), &put.what), &key("copy"), &metadata, &Condition::None).await.unwrap();
     for name in ["put", "parts", "copy"] {
-        assert_eq!(described(fixture, name).await.attributes, labels.attributes, "{name}");
+        assert_eq!(described(fixture, name).await.attributes, metadata.attributes, "{name}");
         let (opened, _) = fixture.bucket.open(&key(name)).await.unwrap().unwrap();
-        assert_eq!(opened.attributes, labels.attributes, "{name}");
+        assert_eq!(opened.attributes, metadata.attributes, "{name}");
     }
     // A copy in place, as for a change of attributes only.
-    let other = labels.attributes.clone().tagged(tags(&[("site", "edge 8")]));
+    let other = metadata.attributes.clone().tagged(tags(&[("site", "edge 8")]));
     let other = other.iter().map(|(name, value)| (name.to_owned(), value.replace("red", "blue").replace("csv", "txt")));
-    let other = Labels { attributes: Attributes::keep(other), ..Labels::default() };
+    let other = ObjectMetadata { attributes: Attributes::keep(other), ..ObjectMetadata::default() };
     let stored = described(fixture, "put").await.etag;
     fixture.bucket.copy((&key("put"), &stored), &key("put"), &other, &Condition::Is(stored.clone())).await.unwrap();
     assert_eq!(described(fixture, "put").await.attributes, other.attributes);
@@ -87,26 +87,26 @@ async fn unsupported_attributes_do_not_block_a_write(fixture: &Fixture) {
         ("x-amz-meta-f", "a\u{3000}b"),
     ]);
     for (name, attributes) in [("large", large), ("tags", unusual.clone().tagged(many)), ("odd", unusual)] {
-        let labels = Labels::of_author(attributes, "ab".repeat(32), "01".repeat(32));
-        fixture.bucket.put(&key(name), content("v"), &labels, &Condition::None).await.unwrap();
-        let upload = fixture.bucket.begin(&key(name), &labels).await.unwrap();
+        let metadata = ObjectMetadata::of_author(attributes, "ab".repeat(32), "01".repeat(32));
+        fixture.bucket.put(&key(name), content("v"), &metadata, &Condition::None).await.unwrap();
+        let upload = fixture.bucket.begin(&key(name), &metadata).await.unwrap();
         fixture.bucket.abort(&upload).await.unwrap();
         // A streamed PUT cannot be retried with fewer attributes, so it may need a multipart upload.
-        let long = fixture.bucket.put(&key("long"), content(pattern(17 << 20, 1)), &labels, &Condition::None).await;
+        let long = fixture.bucket.put(&key("long"), content(pattern(17 << 20, 1)), &metadata, &Condition::None).await;
         assert!(matches!(long, Ok(_) | Err(BucketError::NeedsMultipart(_))), "{name}: {long:?}");
         // The origin still has the intended attributes' digest, so the object is not written again.
         let stored = described(fixture, name).await;
-        assert_eq!(stored.own_origin(), labels.origin.as_ref(), "{name}");
+        assert_eq!(stored.own_origin(), metadata.origin.as_ref(), "{name}");
     }
 }
 
 async fn an_origin_is_valid_only_under_the_written_key(fixture: &Fixture) {
-    let labels = Labels::of_author(Attributes::default(), "ab".repeat(32), "01".repeat(32));
-    fixture.bucket.put(&key("ours"), content("v"), &labels, &Condition::None).await.unwrap();
-    assert_eq!(described(fixture, "ours").await.own_origin(), labels.origin.as_ref());
+    let metadata = ObjectMetadata::of_author(Attributes::default(), "ab".repeat(32), "01".repeat(32));
+    fixture.bucket.put(&key("ours"), content("v"), &metadata, &Condition::None).await.unwrap();
+    assert_eq!(described(fixture, "ours").await.own_origin(), metadata.origin.as_ref());
     // An application copies the object with its metadata.
     let app = testkit::Bucket::new(&fixture.endpoint(), fixture.bucket.name());
     app.copy("ours", "theirs").await;
     let copied = described(fixture, "theirs").await;
-    assert!(copied.own_origin().is_none() && copied.origin == labels.origin, "{copied:?}");
+    assert!(copied.own_origin().is_none() && copied.origin == metadata.origin, "{copied:?}");
 }

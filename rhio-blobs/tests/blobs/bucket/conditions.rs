@@ -1,6 +1,6 @@
 //! Conditional writes, on every kind of bucket.
 
-use rhio_blobs::bucket::{BucketError, Condition, Etag, Labels};
+use rhio_blobs::bucket::{BucketError, Condition, Etag, ObjectMetadata};
 
 use crate::bucket::setup::{Fixture, content, get, key, put};
 use crate::on_all;
@@ -18,7 +18,7 @@ async fn put_if(
     bytes: &'static str,
     condition: &Condition,
 ) -> Result<Etag, BucketError> {
-    let written = fixture.bucket.put(&key(name), content(bytes), &Labels::default(), condition).await;
+    let written = fixture.bucket.put(&key(name), content(bytes), &ObjectMetadata::default(), condition).await;
     written.map(|written| written.what)
 }
 
@@ -60,7 +60,7 @@ async fn exactly_one_concurrent_create_wins(fixture: &Fixture) {
 
 async fn completing_an_upload_is_conditional(fixture: &Fixture) {
     let etag = put(&*fixture.bucket, "k", "there").await;
-    let upload = fixture.bucket.begin(&key("k"), &Labels::default()).await.unwrap();
+    let upload = fixture.bucket.begin(&key("k"), &ObjectMetadata::default()).await.unwrap();
     let part = fixture.bucket.put_part(&upload, 1, 0, content("part")).await.unwrap().what;
     let parts = std::slice::from_ref(&part);
     for condition in [Condition::Absent, Condition::Is(Etag("other".into()))] {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime};
 
 use rhio_blobs::bucket::s3::{S3Bucket, S3Config, S3Login, S3Server};
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Denied, Labels};
+use rhio_blobs::bucket::{Bucket, BucketError, Condition, Denied, ObjectMetadata};
 use testkit::{S3_ACCESS_KEY, S3_SECRET_KEY, WeedServer, eventually};
 
 use crate::bucket::fake::{FakeServer, Request, Response};
@@ -74,11 +74,11 @@ async fn credentials_never_appear_in_a_url() {
     let S3Login::Keys(mut keys) = config_at(server.url()).login else { panic!("keys") };
     keys.session_token = Some("t0ken".into());
     let bucket = bucket(server.url(), S3Login::Keys(keys));
-    let (key, labels) = (key("k"), Labels::default());
+    let (key, metadata) = (key("k"), ObjectMetadata::default());
     bucket.list(None).await.unwrap();
     bucket.head(&key).await.unwrap();
-    bucket.put(&key, content("v"), &labels, &Condition::Absent).await.unwrap();
-    let upload = bucket.begin(&key, &labels).await.unwrap();
+    bucket.put(&key, content("v"), &metadata, &Condition::Absent).await.unwrap();
+    let upload = bucket.begin(&key, &metadata).await.unwrap();
     let part = bucket.put_part(&upload, 1, 0, content("v")).await.unwrap().what;
     bucket.complete(&upload, &[part], &Condition::None).await.unwrap();
     bucket.delete(&key).await.unwrap();

@@ -8,10 +8,10 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::{FutureExt as _, StreamExt as _};
 use rhio_blobs::bucket::folder::FolderRoot;
-use rhio_blobs::bucket::{Bucket as _, BucketError, Change, Condition, Labels, Unfit};
+use rhio_blobs::bucket::{Bucket as _, BucketError, Change, Condition, ObjectMetadata, Unfit};
 use rhio_core::object::{Attributes, MTIME_ATTRIBUTE};
 
-use crate::bucket::setup::{Fixture, all, content, get, key, keys, labels, listed, on_folder, pattern, put};
+use crate::bucket::setup::{Fixture, all, content, get, key, keys, listed, metadata, on_folder, pattern, put};
 
 fn path(fixture: &Fixture, name: &str) -> PathBuf {
     fixture.folder.as_ref().unwrap().path().join(name)
@@ -34,7 +34,7 @@ async fn files_are_objects_and_objects_are_files() {
 #[tokio::test]
 async fn a_replaced_file_loses_its_sidecar() {
     let fixture = on_folder().await;
-    fixture.bucket.put(&key("k"), content("ours"), &labels(true), &Condition::None).await.unwrap();
+    fixture.bucket.put(&key("k"), content("ours"), &metadata(true), &Condition::None).await.unwrap();
     fs::write(path(&fixture, "bucket/k"), "theirs").unwrap();
     let object = fixture.bucket.head(&key("k")).await.unwrap().unwrap();
     let names: Vec<_> = object.attributes.iter().map(|(name, _)| name).collect();
@@ -116,19 +116,19 @@ async fn a_change_with_equal_size_and_mtime_is_detected() {
 async fn a_file_gets_its_mtime_and_keeps_its_origin_after_chmod() {
     let fixture = on_folder().await;
     let time = Attributes::keep([(MTIME_ATTRIBUTE.to_owned(), "1546300800.5".to_owned())]);
-    let labels = Labels::of_author(time.clone(), blake3::hash(b"ours").to_hex().to_string(), "01".repeat(32));
-    let etag = fixture.bucket.put(&key("k"), content("ours"), &labels, &Condition::None).await.unwrap().what;
+    let metadata = ObjectMetadata::of_author(time.clone(), blake3::hash(b"ours").to_hex().to_string(), "01".repeat(32));
+    let etag = fixture.bucket.put(&key("k"), content("ours"), &metadata, &Condition::None).await.unwrap().what;
     let file = path(&fixture, "bucket/k");
     let written = fs::metadata(&file).unwrap().modified().unwrap();
     assert_eq!(written, SystemTime::UNIX_EPOCH + Duration::from_millis(1_546_300_800_500));
     let head = async || fixture.bucket.head(&key("k")).await.unwrap().unwrap();
     let object = head().await;
-    assert_eq!((&object.etag, &object.attributes, &object.origin), (&etag, &time, &labels.origin));
+    assert_eq!((&object.etag, &object.attributes, &object.origin), (&etag, &time, &metadata.origin));
     // New permissions change the version, but the sidecar still applies.
     fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
     let object = head().await;
     assert_ne!(object.etag, etag);
-    assert_eq!((&object.attributes, &object.origin), (&time, &labels.origin));
+    assert_eq!((&object.attributes, &object.origin), (&time, &metadata.origin));
     // Other content of the same length, with the time set back.
     fs::write(&file, "hers").unwrap();
     set_time(&file, written);
@@ -138,11 +138,12 @@ async fn a_file_gets_its_mtime_and_keeps_its_origin_after_chmod() {
 #[tokio::test]
 async fn the_mtime_defaults_to_the_source_time() {
     let fixture = on_folder().await;
-    let labels = Labels::of_author(Attributes::default(), blake3::hash(b"ours").to_hex().to_string(), "01".repeat(32));
-    let labels = Labels { modified: Some(1_546_300_800_250), ..labels };
-    let etag = fixture.bucket.put(&key("put"), content("ours"), &labels, &Condition::None).await.unwrap().what;
-    fixture.bucket.copy((&key("put"), &etag), &key("copy"), &labels, &Condition::None).await.unwrap();
-    let upload = fixture.bucket.begin(&key("parts"), &labels).await.unwrap();
+    let metadata =
+        ObjectMetadata::of_author(Attributes::default(), blake3::hash(b"ours").to_hex().to_string(), "01".repeat(32));
+    let metadata = ObjectMetadata { modified: Some(1_546_300_800_250), ..metadata };
+    let etag = fixture.bucket.put(&key("put"), content("ours"), &metadata, &Condition::None).await.unwrap().what;
+    fixture.bucket.copy((&key("put"), &etag), &key("copy"), &metadata, &Condition::None).await.unwrap();
+    let upload = fixture.bucket.begin(&key("parts"), &metadata).await.unwrap();
     let part = fixture.bucket.put_part(&upload, 1, 0, content("ours")).await.unwrap().what;
     fixture.bucket.complete(&upload, &[part], &Condition::None).await.unwrap();
     for name in ["put", "copy", "parts"] {
@@ -150,7 +151,7 @@ async fn the_mtime_defaults_to_the_source_time() {
         assert_eq!(written, SystemTime::UNIX_EPOCH + Duration::from_millis(1_546_300_800_250), "{name}");
         // The time does not become an attribute.
         let object = fixture.bucket.head(&key(name)).await.unwrap().unwrap();
-        assert_eq!((object.attributes, object.origin), (Attributes::default(), labels.origin.clone()));
+        assert_eq!((object.attributes, object.origin), (Attributes::default(), metadata.origin.clone()));
     }
 }
 
@@ -257,7 +258,7 @@ async fn a_file_and_a_folder_cannot_share_a_path() {
     put(&*fixture.bucket, "a", "1").await;
     put(&*fixture.bucket, "b/c", "1").await;
     for name in ["a/b", "a/", "b", "a/b/c/d"] {
-        let written = fixture.bucket.put(&key(name), content("x"), &labels(true), &Condition::None).await;
+        let written = fixture.bucket.put(&key(name), content("x"), &metadata(true), &Condition::None).await;
         assert!(matches!(written, Err(BucketError::Unsuitable(_))), "{name} {written:?}");
         assert_eq!(fixture.bucket.head(&key(name)).await.unwrap(), None);
     }
@@ -278,11 +279,12 @@ async fn symbolic_links_are_never_followed() {
         let obstructs = fixture.bucket.obstructs(&key(name)).await.unwrap();
         assert!(obstructs.contains("is a symbolic link"), "{name}: {obstructs}");
         fixture.bucket.delete(&key(name)).await.unwrap();
-        let written = fixture.bucket.put(&key(name), content("x"), &Labels::default(), &Condition::None).await;
+        let written = fixture.bucket.put(&key(name), content("x"), &ObjectMetadata::default(), &Condition::None).await;
         assert!(matches!(written, Err(BucketError::Unsuitable(_))), "{name} {written:?}");
     }
     assert_eq!(fixture.bucket.obstructs(&key("elsewhere/real")).await, None);
-    let written = fixture.bucket.put(&key("folder/new"), content("x"), &Labels::default(), &Condition::None).await;
+    let written =
+        fixture.bucket.put(&key("folder/new"), content("x"), &ObjectMetadata::default(), &Condition::None).await;
     assert!(matches!(written, Err(BucketError::Unsuitable(_))), "{written:?}");
     assert_eq!(fs::read(path(&fixture, "outside/secret")).unwrap(), b"secret");
     assert_eq!(fs::read_dir(path(&fixture, "outside")).unwrap().count(), 1);
@@ -313,9 +315,9 @@ async fn a_missing_bucket_is_missing_and_is_never_created() {
     missing(bucket.list(None).await.err());
     missing(bucket.head(&key("k")).await.err());
     missing(bucket.delete(&key("k")).await.err());
-    missing(bucket.begin(&key("k"), &Labels::default()).await.err());
+    missing(bucket.begin(&key("k"), &ObjectMetadata::default()).await.err());
     missing(bucket.uploads(&key("k")).await.err());
-    missing(bucket.put(&key("a/k"), content("x"), &labels(true), &Condition::None).await.err());
+    missing(bucket.put(&key("a/k"), content("x"), &metadata(true), &Condition::None).await.err());
     assert!(!path(&fixture, "none").exists());
     for name in ["", ".", "..", ".rhio", "a/b"] {
         assert!(root.bucket(name).is_err(), "{name}");
@@ -328,7 +330,7 @@ async fn a_root_may_appear_late_and_lose_its_state_directory() {
     let fixture = on_folder().await;
     let bucket = FolderRoot::open(path(&fixture, "disk")).bucket("b").unwrap();
     assert!(matches!(bucket.list(None).await, Err(BucketError::Missing(_))));
-    assert!(bucket.put(&key("k"), content("x"), &labels(true), &Condition::None).await.is_err());
+    assert!(bucket.put(&key("k"), content("x"), &metadata(true), &Condition::None).await.is_err());
     assert!(!path(&fixture, "disk").exists(), "the root must not be created");
     for _ in 0..2 {
         fs::create_dir_all(path(&fixture, "disk/b")).unwrap();
@@ -403,8 +405,8 @@ fn a_cancelled_write_leaves_no_temporary_file() {
     runtime.block_on(async {
         let fixture = on_folder().await;
         for _ in 0..100 {
-            let (key, labels) = (key("k"), labels(true));
-            let put = fixture.bucket.put(&key, content("never wanted"), &labels, &Condition::None);
+            let (key, metadata) = (key("k"), metadata(true));
+            let put = fixture.bucket.put(&key, content("never wanted"), &metadata, &Condition::None);
             assert!(put.now_or_never().is_none());
         }
         tokio::task::spawn_blocking(|| ()).await.unwrap();

@@ -1,6 +1,6 @@
 //! Keys with unusual characters and shapes, on every kind of bucket.
 
-use rhio_blobs::bucket::{BucketError, Condition, Labels};
+use rhio_blobs::bucket::{BucketError, Condition, ObjectMetadata};
 
 use crate::bucket::setup::{Fixture, content, get, key, keys, on_folder, put};
 use crate::{on_all, on_servers};
@@ -38,7 +38,7 @@ async fn keys_round_trip(fixture: &Fixture) {
     ];
     for name in &names {
         let content = content(name.as_bytes().to_vec());
-        let written = fixture.bucket.put(&key(name), content, &Labels::default(), &Condition::Absent).await;
+        let written = fixture.bucket.put(&key(name), content, &ObjectMetadata::default(), &Condition::Absent).await;
         written.unwrap_or_else(|e| panic!("{name:?}: {e}"));
     }
     for name in &names {
@@ -78,7 +78,7 @@ async fn a_folder_accepts_every_key() {
     let mut names: Vec<&str> = AWKWARD.into_iter().chain(dots).chain([long.as_str(), deep.as_str()]).collect();
     for name in &names {
         let content = content(name.as_bytes().to_vec());
-        let written = fixture.bucket.put(&key(name), content, &Labels::default(), &Condition::Absent).await;
+        let written = fixture.bucket.put(&key(name), content, &ObjectMetadata::default(), &Condition::Absent).await;
         written.unwrap_or_else(|e| panic!("{name:?}: {e}"));
     }
     for name in &names {
@@ -102,8 +102,8 @@ async fn awkward_keys_are_stored_or_refused(fixture: &Fixture) {
     }
     for name in AWKWARD {
         let content = content(name.as_bytes().to_vec());
-        let written = fixture.bucket.put(&key(name), content, &Labels::default(), &Condition::None).await;
-        let upload = fixture.bucket.begin(&key(name), &Labels::default()).await;
+        let written = fixture.bucket.put(&key(name), content, &ObjectMetadata::default(), &Condition::None).await;
+        let upload = fixture.bucket.begin(&key(name), &ObjectMetadata::default()).await;
         match written {
             Ok(_) => {
                 match upload {
@@ -129,7 +129,7 @@ async fn awkward_keys_are_stored_or_refused(fixture: &Fixture) {
     stored.sort_unstable();
     assert_eq!(keys(&*fixture.bucket).await, stored);
     for name in [".", "..", "../outside", "a/./b", "a/../b", "./.", "a/.."] {
-        let written = fixture.bucket.put(&key(name), content("x"), &Labels::default(), &Condition::None).await;
+        let written = fixture.bucket.put(&key(name), content("x"), &ObjectMetadata::default(), &Condition::None).await;
         assert!(matches!(written, Err(BucketError::Unsuitable(_))), "{name:?} {written:?}");
         assert!(matches!(fixture.bucket.head(&key(name)).await, Err(BucketError::Unsuitable(_))), "{name:?}");
     }
@@ -138,7 +138,7 @@ async fn awkward_keys_are_stored_or_refused(fixture: &Fixture) {
 /// Empty objects with a trailing slash, which other tools create for folders.
 async fn folder_markers_do_not_affect_their_contents(fixture: &Fixture) {
     let put_marker = |name: &'static str| async move {
-        let written = fixture.bucket.put(&key(name), content(""), &Labels::default(), &Condition::None).await;
+        let written = fixture.bucket.put(&key(name), content(""), &ObjectMetadata::default(), &Condition::None).await;
         written.unwrap_or_else(|error| panic!("{name}: {error:?}"));
         assert_eq!(fixture.bucket.head(&key(name)).await.unwrap().unwrap().size, 0);
     };
@@ -162,7 +162,9 @@ async fn nested_keys_are_both_listed_or_the_second_is_rejected(fixture: &Fixture
     for (first, second) in [("a", "a/b"), ("c/d", "c")] {
         put(&*fixture.bucket, first, first).await;
         let written = match fixture.bucket.check_nested(&key(second)).await {
-            Ok(()) => fixture.bucket.put(&key(second), content(second), &Labels::default(), &Condition::None).await,
+            Ok(()) => {
+                fixture.bucket.put(&key(second), content(second), &ObjectMetadata::default(), &Condition::None).await
+            }
             Err(error) => Err(error),
         };
         let listed = keys(&*fixture.bucket).await;

@@ -1,8 +1,8 @@
 //! Multipart uploads, on every kind of bucket.
 
-use rhio_blobs::bucket::{BucketError, Condition, Labels, Part, Upload};
+use rhio_blobs::bucket::{BucketError, Condition, ObjectMetadata, Part, Upload};
 
-use crate::bucket::setup::{Fixture, content, get, key, keys, labels, pattern, put, scripted_content};
+use crate::bucket::setup::{Fixture, content, get, key, keys, metadata, pattern, put, scripted_content};
 use crate::on_all;
 
 on_all!(
@@ -26,9 +26,9 @@ async fn put_part(fixture: &Fixture, upload: &Upload, number: u32, seed: u64) ->
 }
 
 async fn parts_become_an_object(fixture: &Fixture) {
-    let labels = labels(true);
+    let metadata = metadata(true);
     let name = key("a b/+é");
-    let upload = fixture.bucket.begin(&name, &labels).await.unwrap();
+    let upload = fixture.bucket.begin(&name, &metadata).await.unwrap();
     let one = put_part(fixture, &upload, 1, 1).await;
     let two = fixture.bucket.put_part(&upload, 2, PART as u64, content("end")).await.unwrap().what;
     assert_eq!((one.number, one.size, two.number, two.size), (1, PART as u64, 2, 3));
@@ -39,7 +39,7 @@ async fn parts_become_an_object(fixture: &Fixture) {
     let etag = written.what;
     let object = fixture.bucket.head(&name).await.unwrap().unwrap();
     assert_eq!((object.size, &object.etag), (PART as u64 + 3, &etag));
-    assert_eq!((object.attributes, object.origin), (labels.attributes, labels.origin));
+    assert_eq!((object.attributes, object.origin), (metadata.attributes, metadata.origin));
     let expected = [pattern(PART, 1).as_ref(), b"end"].concat();
     assert!(get(&*fixture.bucket, "a b/+é").await.unwrap() == expected);
     assert_eq!(fixture.bucket.uploads(&name).await.unwrap(), []);
@@ -48,7 +48,7 @@ async fn parts_become_an_object(fixture: &Fixture) {
 }
 
 async fn parts_may_be_unordered_and_repeated(fixture: &Fixture) {
-    let upload = fixture.bucket.begin(&key("k"), &Labels::default()).await.unwrap();
+    let upload = fixture.bucket.begin(&key("k"), &ObjectMetadata::default()).await.unwrap();
     put_part(fixture, &upload, 3, 3).await;
     put_part(fixture, &upload, 1, 9).await;
     put_part(fixture, &upload, 2, 2).await;
@@ -68,7 +68,7 @@ async fn parts_may_be_unordered_and_repeated(fixture: &Fixture) {
 }
 
 async fn another_process_can_resume_an_upload(fixture: &Fixture) {
-    let upload = fixture.bucket.begin(&key("k"), &Labels::default()).await.unwrap();
+    let upload = fixture.bucket.begin(&key("k"), &ObjectMetadata::default()).await.unwrap();
     let one = put_part(fixture, &upload, 1, 1).await;
     put_part(fixture, &upload, 3, 3).await;
     // After a restart, only the bucket knows about the upload.
@@ -89,7 +89,7 @@ async fn another_process_can_resume_an_upload(fixture: &Fixture) {
 }
 
 async fn a_failed_part_is_not_listed(fixture: &Fixture) {
-    let upload = fixture.bucket.begin(&key("k"), &Labels::default()).await.unwrap();
+    let upload = fixture.bucket.begin(&key("k"), &ObjectMetadata::default()).await.unwrap();
     let bytes = pattern(PART, 1);
     let failing = scripted_content(PART as u64, vec![Ok(&bytes[..PART / 2]), Err("torn")]);
     let failed = fixture.bucket.put_part(&upload, 1, 0, failing).await;
@@ -105,7 +105,7 @@ async fn a_failed_part_is_not_listed(fixture: &Fixture) {
 }
 
 async fn completion_fails_with_missing_or_different_parts(fixture: &Fixture) {
-    let upload = fixture.bucket.begin(&key("k"), &Labels::default()).await.unwrap();
+    let upload = fixture.bucket.begin(&key("k"), &ObjectMetadata::default()).await.unwrap();
     let one = put_part(fixture, &upload, 1, 1).await;
     let other = put_part(fixture, &upload, 2, 2).await;
     let never = Part { number: 3, ..one.clone() };
@@ -118,7 +118,7 @@ async fn completion_fails_with_missing_or_different_parts(fixture: &Fixture) {
 }
 
 async fn an_aborted_upload_is_gone(fixture: &Fixture) {
-    let upload = fixture.bucket.begin(&key("k"), &Labels::default()).await.unwrap();
+    let upload = fixture.bucket.begin(&key("k"), &ObjectMetadata::default()).await.unwrap();
     let part = put_part(fixture, &upload, 1, 1).await;
     fixture.bucket.abort(&upload).await.unwrap();
     fixture.bucket.abort(&upload).await.unwrap();
@@ -134,7 +134,7 @@ async fn an_aborted_upload_is_gone(fixture: &Fixture) {
 async fn uploads_are_found_by_key(fixture: &Fixture) {
     let mut begun = Vec::new();
     for name in ["a", "a", "ab", "a/b", "b", "a+ %", "a&amp; "] {
-        begun.push(fixture.bucket.begin(&key(name), &Labels::default()).await.unwrap());
+        begun.push(fixture.bucket.begin(&key(name), &ObjectMetadata::default()).await.unwrap());
     }
     for (name, count) in [("a", 2), ("ab", 1), ("a/b", 1), ("b", 1), ("a+ %", 1), ("a&amp; ", 1), ("c", 0)] {
         let mut found: Vec<_> =
@@ -150,7 +150,7 @@ async fn uploads_are_found_by_key(fixture: &Fixture) {
 
 async fn an_upload_replaces_the_existing_object(fixture: &Fixture) {
     put(&*fixture.bucket, "k", "old").await;
-    let upload = fixture.bucket.begin(&key("k"), &Labels::default()).await.unwrap();
+    let upload = fixture.bucket.begin(&key("k"), &ObjectMetadata::default()).await.unwrap();
     let part = fixture.bucket.put_part(&upload, 1, 0, content("new")).await.unwrap().what;
     assert_eq!(get(&*fixture.bucket, "k").await.unwrap(), b"old");
     fixture.bucket.complete(&upload, &[part], &Condition::None).await.unwrap();

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use rhio_blobs::bucket::s3::{S3Config, S3Server};
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Labels};
+use rhio_blobs::bucket::{Bucket, BucketError, Condition, ObjectMetadata};
 use testkit::{ObjectServer, eventually};
 
 use crate::bucket::setup::{Fixture, config_at, content, get, key, pattern, put};
@@ -13,8 +13,8 @@ on_servers!(the_probe_predicts_whether_an_overwrite_keeps_the_origin);
 
 /// Either an application's overwrite removes the origin, or the probe reports that the server keeps it.
 async fn the_probe_predicts_whether_an_overwrite_keeps_the_origin(fixture: &Fixture) {
-    let labels = Labels::of_author(Default::default(), "ab".repeat(32), "01".repeat(32));
-    fixture.bucket.put(&key("folder/k"), content("ours"), &labels, &Condition::None).await.unwrap();
+    let metadata = ObjectMetadata::of_author(Default::default(), "ab".repeat(32), "01".repeat(32));
+    fixture.bucket.put(&key("folder/k"), content("ours"), &metadata, &Condition::None).await.unwrap();
     let app = testkit::Bucket::new(&fixture.endpoint(), fixture.bucket.name());
     app.put("folder/k", "theirs").await;
     let stored = fixture.bucket.head(&key("folder/k")).await.unwrap().unwrap();
@@ -71,11 +71,11 @@ async fn a_locked_object_is_reported_as_retained() {
     let bucket = S3Server::connect(config_at(server.endpoint())).unwrap().bucket("locked").unwrap();
     let etag = put(&bucket, "k", "one").await;
     app.set(Some("k"), "retention", &retention(5)).await;
-    let (k, labels) = (key("k"), Labels::default());
-    let upload = bucket.begin(&k, &labels).await.unwrap();
+    let (k, metadata) = (key("k"), ObjectMetadata::default());
+    let upload = bucket.begin(&k, &metadata).await.unwrap();
     let part = bucket.put_part(&upload, 1, 0, content("part")).await.unwrap().what;
     for condition in [Condition::None, Condition::Absent, Condition::Is(etag.clone())] {
-        let refused = bucket.put(&k, content("two"), &labels, &condition).await.unwrap_err();
+        let refused = bucket.put(&k, content("two"), &metadata, &condition).await.unwrap_err();
         assert!(matches!(&refused, BucketError::Retained(why) if why.contains("kept until")), "{refused:?}");
     }
     // By this client's clock the retention has just ended.
@@ -84,7 +84,7 @@ async fn a_locked_object_is_reported_as_retained() {
     let refused = [
         ahead.delete(&k).await,
         bucket.complete(&upload, std::slice::from_ref(&part), &Condition::None).await.map(drop),
-        bucket.copy((&k, &etag), &k, &labels, &Condition::None).await.map(drop),
+        bucket.copy((&k, &etag), &k, &metadata, &Condition::None).await.map(drop),
         bucket.delete(&k).await,
     ];
     assert!(refused.iter().all(|refused| matches!(refused, Err(BucketError::Retained(_)))), "{refused:?}");

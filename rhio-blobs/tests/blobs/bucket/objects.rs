@@ -2,18 +2,18 @@
 
 use futures_util::StreamExt as _;
 use futures_util::stream;
-use rhio_blobs::bucket::{BucketError, Condition, Etag, Labels};
+use rhio_blobs::bucket::{BucketError, Condition, Etag, ObjectMetadata};
 use rhio_core::object::Attributes;
 
 use crate::bucket::setup::{
-    Chunks, Fixture, all, content, get, key, keys, labels, listed, pattern, put, scripted_content,
+    Chunks, Fixture, all, content, get, key, keys, listed, metadata, pattern, put, scripted_content,
 };
 use crate::on_all;
 
 on_all!(
     an_object_round_trips,
     an_empty_object_is_an_object,
-    labels_round_trip,
+    metadata_round_trips,
     range_reads_return_the_requested_bytes,
     another_version_is_not_read,
     a_replaced_object_has_another_version,
@@ -51,15 +51,15 @@ async fn an_empty_object_is_an_object(fixture: &Fixture) {
     assert_eq!(keys(&*fixture.bucket).await, ["empty"]);
 }
 
-async fn labels_round_trip(fixture: &Fixture) {
+async fn metadata_round_trips(fixture: &Fixture) {
     for origin in [true, false] {
-        let labels = labels(origin);
-        fixture.bucket.put(&key("k"), content("v"), &labels, &Condition::None).await.unwrap();
+        let metadata = metadata(origin);
+        fixture.bucket.put(&key("k"), content("v"), &metadata, &Condition::None).await.unwrap();
         let object = fixture.bucket.head(&key("k")).await.unwrap().unwrap();
-        assert_eq!(object.attributes, labels.attributes);
-        assert_eq!(object.origin, labels.origin);
+        assert_eq!(object.attributes, metadata.attributes);
+        assert_eq!(object.origin, metadata.origin);
         let (object, _) = fixture.bucket.open(&key("k")).await.unwrap().unwrap();
-        assert_eq!((object.attributes, object.origin), (labels.attributes, labels.origin));
+        assert_eq!((object.attributes, object.origin), (metadata.attributes, metadata.origin));
     }
     // Use another key, because versitygw 1.8 keeps the old metadata after an overwrite without any.
     put(&*fixture.bucket, "plain", "v").await;
@@ -111,7 +111,7 @@ async fn a_failed_body_stores_nothing(fixture: &Fixture) {
     for (number, (len, chunks)) in bodies.into_iter().enumerate() {
         let name = format!("k{number}");
         let what = scripted_content(len, chunks);
-        let written = fixture.bucket.put(&key(&name), what, &Labels::default(), &Condition::None).await;
+        let written = fixture.bucket.put(&key(&name), what, &ObjectMetadata::default(), &Condition::None).await;
         assert!(matches!(written, Err(BucketError::Body(_))), "{number}: {written:?}");
         assert_eq!(fixture.bucket.head(&key(&name)).await.unwrap(), None, "{number}");
     }
@@ -121,14 +121,14 @@ async fn a_failed_body_stores_nothing(fixture: &Fixture) {
 async fn a_failed_body_keeps_the_existing_object(fixture: &Fixture) {
     let etag = put(&*fixture.bucket, "k", "good").await;
     let what = scripted_content(6, vec![Ok(b"bad"), Err("torn")]);
-    let written = fixture.bucket.put(&key("k"), what, &Labels::default(), &Condition::None).await;
+    let written = fixture.bucket.put(&key("k"), what, &ObjectMetadata::default(), &Condition::None).await;
     assert!(matches!(written, Err(BucketError::Body(reason)) if reason == "torn"));
     assert_eq!(fixture.bucket.head(&key("k")).await.unwrap().unwrap().etag, etag);
     // A write that is cancelled midway stores nothing either.
     let endless = rhio_blobs::bucket::Content { len: 10, body: Box::pin(stream::once(std::future::pending())) };
-    let labels = Labels::default();
+    let metadata = ObjectMetadata::default();
     let name = key("k");
-    let cancelled = fixture.bucket.put(&name, endless, &labels, &Condition::None);
+    let cancelled = fixture.bucket.put(&name, endless, &metadata, &Condition::None);
     assert!(tokio::time::timeout(std::time::Duration::from_millis(200), cancelled).await.is_err());
     assert_eq!(get(&*fixture.bucket, "k").await.unwrap(), b"good");
 }
@@ -159,9 +159,13 @@ async fn listings_and_heads_agree(fixture: &Fixture) {
 
 async fn copies_have_the_content_and_other_labels(fixture: &Fixture) {
     let bytes = pattern(6 << 20, 4);
-    let etag =
-        fixture.bucket.put(&key("from"), content(bytes.clone()), &labels(false), &Condition::None).await.unwrap().what;
-    let other = Labels::of_author(Attributes::default(), "ab".repeat(32), "01".repeat(32));
+    let etag = fixture
+        .bucket
+        .put(&key("from"), content(bytes.clone()), &metadata(false), &Condition::None)
+        .await
+        .unwrap()
+        .what;
+    let other = ObjectMetadata::of_author(Attributes::default(), "ab".repeat(32), "01".repeat(32));
     for name in ["to", "deep/er to +%", "from"] {
         let copied =
             fixture.bucket.copy((&key("from"), &etag), &key(name), &other, &Condition::None).await.unwrap().what;
@@ -175,15 +179,15 @@ async fn copies_have_the_content_and_other_labels(fixture: &Fixture) {
 async fn only_the_requested_version_is_copied(fixture: &Fixture) {
     let old = put(&*fixture.bucket, "from", "old").await;
     let new = put(&*fixture.bucket, "from", "new").await;
-    let labels = Labels::default();
+    let metadata = ObjectMetadata::default();
     let copy = |etag, condition| {
-        let (bucket, labels) = (&fixture.bucket, &labels);
-        async move { bucket.copy((&key("from"), etag), &key("to"), labels, &condition).await }
+        let (bucket, metadata) = (&fixture.bucket, &metadata);
+        async move { bucket.copy((&key("from"), etag), &key("to"), metadata, &condition).await }
     };
     assert!(matches!(copy(&old, Condition::None).await, Err(BucketError::Changed)));
     assert_eq!(fixture.bucket.head(&key("to")).await.unwrap(), None);
     copy(&new, Condition::None).await.unwrap();
-    let absent = fixture.bucket.copy((&key("none"), &new), &key("to"), &labels, &Condition::None).await;
+    let absent = fixture.bucket.copy((&key("none"), &new), &key("to"), &metadata, &Condition::None).await;
     assert!(matches!(absent, Err(BucketError::Changed)), "{absent:?}");
     assert_eq!(get(&*fixture.bucket, "to").await.unwrap(), b"new");
 }

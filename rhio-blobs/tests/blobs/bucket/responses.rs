@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use rhio_blobs::bucket::s3::{S3Bucket, S3Server};
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, Labels, Skipped, Unfit};
+use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, ObjectMetadata, Skipped, Unfit};
 use rhio_core::object::Attributes;
 
 use crate::bucket::fake::FakeServer;
@@ -35,10 +35,10 @@ async fn rejected_attributes_make_a_large_object_fall_back_to_multipart() {
         });
         let fake = fake.await;
         let (bucket, k, large) = (bucket(&fake), key("k"), 17 << 20);
-        let labels = Labels::of_author(attributes, "ab".repeat(32), "01".repeat(32));
-        let written = bucket.put(&k, content(pattern(large, 1)), &labels, &Condition::Absent).await;
+        let metadata = ObjectMetadata::of_author(attributes, "ab".repeat(32), "01".repeat(32));
+        let written = bucket.put(&k, content(pattern(large, 1)), &metadata, &Condition::Absent).await;
         assert!(matches!(&written, Err(BucketError::NeedsMultipart(why)) if why.contains(code)), "{written:?}");
-        assert_eq!(bucket.begin(&k, &labels).await.unwrap().id, "u");
+        assert_eq!(bucket.begin(&k, &metadata).await.unwrap().id, "u");
         // The next large object skips the PUT.
         assert!(bucket.limits().max_put < large as u64);
     }
@@ -48,10 +48,14 @@ async fn rejected_attributes_make_a_large_object_fall_back_to_multipart() {
 async fn a_streamed_put_sends_content_md5_if_the_etag_is_known() {
     let fake = FakeServer::start(|_| (200, "ETag: \"e\"\r\n".to_owned(), String::new())).await;
     let name = || Some(Etag("5d41402abc4b2a76b9719d911017c592".into()));
-    let (named, likely) =
-        (Labels { name: name(), ..Labels::default() }, Labels { likely_name: name(), ..Labels::default() });
-    for (labels, md5) in [(named, Some("XUFAKrxLKna5cZ2REBfFkg==")), (likely, None), (Labels::default(), None)] {
-        bucket(&fake).put(&key("k"), content(pattern(17 << 20, 1)), &labels, &Condition::None).await.unwrap();
+    let (named, likely) = (
+        ObjectMetadata { etag: name(), ..ObjectMetadata::default() },
+        ObjectMetadata { likely_etag: name(), ..ObjectMetadata::default() },
+    );
+    for (metadata, md5) in
+        [(named, Some("XUFAKrxLKna5cZ2REBfFkg==")), (likely, None), (ObjectMetadata::default(), None)]
+    {
+        bucket(&fake).put(&key("k"), content(pattern(17 << 20, 1)), &metadata, &Condition::None).await.unwrap();
         assert_eq!(fake.requests().last().unwrap().header("content-md5"), md5);
     }
 }

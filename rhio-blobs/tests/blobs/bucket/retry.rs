@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::future::join_all;
 use rhio_blobs::bucket::s3::{S3Bucket, S3Server, S3Stats};
-use rhio_blobs::bucket::{Bucket as _, BucketError, Condition, Etag, Labels, Part, Upload};
+use rhio_blobs::bucket::{Bucket as _, BucketError, Condition, Etag, ObjectMetadata, Part, Upload};
 
 use crate::bucket::fake::{FakeServer, Response};
 use crate::bucket::setup::{all, config_at, key, listed};
@@ -161,7 +161,7 @@ async fn a_post_without_a_body_has_a_content_length() {
         Some("0") => ok("<InitiateMultipartUploadResult><UploadId>u</UploadId></InitiateMultipartUploadResult>"),
         _ => error(411, "MissingContentLength", ""),
     });
-    assert_eq!(connect(&fake.await).1.begin(&key("k"), &Labels::default()).await.unwrap().id, "u");
+    assert_eq!(connect(&fake.await).1.begin(&key("k"), &ObjectMetadata::default()).await.unwrap().id, "u");
 }
 
 #[tokio::test]
@@ -177,7 +177,7 @@ async fn quota_errors_are_reported_as_a_full_bucket() {
     ] {
         let fake = scripted(vec![response.clone()]).await;
         let (server, bucket) = connect(&fake);
-        let begun = bucket.begin(&key("k"), &Labels::default()).await;
+        let begun = bucket.begin(&key("k"), &ObjectMetadata::default()).await;
         assert!(matches!(begun, Err(BucketError::Full { .. })), "{response:?}: {begun:?}");
         assert_eq!(server.stats().retries, 0);
     }

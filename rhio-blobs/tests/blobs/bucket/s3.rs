@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rhio_blobs::bucket::s3::{S3Config, S3Credentials, S3Error, S3Login, S3Server};
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Content, Denied, Etag, Labels};
+use rhio_blobs::bucket::{Bucket, BucketError, Condition, Content, Denied, Etag, ObjectMetadata};
 use testkit::{ObjectServer, WeedServer};
 
 use crate::bucket::setup::{
@@ -53,7 +53,7 @@ async fn an_access_error_has_the_servers_code_and_no_secret() {
 /// Calls each bucket operation, and checks its error.
 async fn every_call_fails(bucket: &dyn Bucket, expected: impl Fn(&BucketError) -> bool) {
     let key = key("k");
-    let labels = Labels::default();
+    let metadata = ObjectMetadata::default();
     let etag = rhio_blobs::bucket::Etag("e".into());
     let upload = rhio_blobs::bucket::Upload { key: key.clone(), id: "0123".into() };
     let check = |what: &str, error: Option<BucketError>| {
@@ -64,11 +64,11 @@ async fn every_call_fails(bucket: &dyn Bucket, expected: impl Fn(&BucketError) -
     check("head", bucket.head(&key).await.err());
     check("open", bucket.open(&key).await.err());
     check("read nothing", bucket.read(&key, &etag, 0..0).await.err());
-    check("put", bucket.put(&key, content("v"), &labels, &Condition::None).await.err());
-    check("put if absent", bucket.put(&key, content("v"), &labels, &Condition::Absent).await.err());
-    check("copy", bucket.copy((&key, &etag), &key, &labels, &Condition::None).await.err());
+    check("put", bucket.put(&key, content("v"), &metadata, &Condition::None).await.err());
+    check("put if absent", bucket.put(&key, content("v"), &metadata, &Condition::Absent).await.err());
+    check("copy", bucket.copy((&key, &etag), &key, &metadata, &Condition::None).await.err());
     check("delete", bucket.delete(&key).await.err());
-    check("begin", bucket.begin(&key, &labels).await.err());
+    check("begin", bucket.begin(&key, &metadata).await.err());
     check("put_part", bucket.put_part(&upload, 1, 0, content("v")).await.err());
     check("parts", bucket.parts(&upload).await.err());
     check("uploads", bucket.uploads(&key).await.err());
@@ -114,7 +114,9 @@ async fn a_server_crash_fails_reads_and_writes_in_flight() {
     let writing = {
         let bucket = bucket.clone();
         let content = Content { len: 8 << 20, body: Box::pin(body) };
-        tokio::spawn(async move { bucket.put(&key("new"), content, &Labels::default(), &Condition::None).await })
+        tokio::spawn(
+            async move { bucket.put(&key("new"), content, &ObjectMetadata::default(), &Condition::None).await },
+        )
     };
     sender.send(bytes.slice(..4 << 20)).await.unwrap();
     server.kill();
@@ -141,7 +143,7 @@ async fn requests_to_a_frozen_server_time_out() {
     server.pause();
     every_call_fails(&bucket, |e| matches!(e, BucketError::Unavailable { reason, .. } if reason.contains("no byte")))
         .await;
-    let big = bucket.put(&key("big"), content(bytes.clone()), &Labels::default(), &Condition::None).await;
+    let big = bucket.put(&key("big"), content(bytes.clone()), &ObjectMetadata::default(), &Condition::None).await;
     // A multipart upload may succeed where the PUT timed out.
     assert!(matches!(&big, Err(BucketError::NeedsMultipart(reason)) if reason.contains("no byte")), "{big:?}");
     let error = all(reading).await.unwrap_err();
@@ -172,8 +174,8 @@ async fn an_object_that_is_replaced_while_it_is_read_is_never_mixed() {
 async fn objects_interoperate_with_another_client() {
     let fixture = on_s3().await;
     let app = fixture.weed.as_ref().unwrap().bucket(fixture.bucket.name());
-    let labels = crate::bucket::setup::labels(true);
-    fixture.bucket.put(&key("ours é"), content("1"), &labels, &Condition::None).await.unwrap();
+    let metadata = crate::bucket::setup::metadata(true);
+    fixture.bucket.put(&key("ours é"), content("1"), &metadata, &Condition::None).await.unwrap();
     let (headers, size) = app.head("ours é").await.unwrap();
     assert_eq!(size, 1);
     assert_eq!(headers["x-amz-meta-rhio-hash"], "ab".repeat(32));
@@ -191,10 +193,10 @@ async fn an_etag_that_is_not_an_md5_verifies_nothing() {
         let server = ObjectServer::versity(options).await;
         server.create_bucket("bucket").await;
         let bucket = S3Server::connect(config_at(server.endpoint())).unwrap().bucket("bucket").unwrap();
-        let labels = Labels::default();
-        let written = bucket.put(&key("small"), content("v"), &labels, &Condition::None).await.unwrap();
+        let metadata = ObjectMetadata::default();
+        let written = bucket.put(&key("small"), content("v"), &metadata, &Condition::None).await.unwrap();
         assert_eq!(written.checked, checked, "{written:?}");
-        let upload = bucket.begin(&key("large"), &labels).await.unwrap();
+        let upload = bucket.begin(&key("large"), &metadata).await.unwrap();
         // An upload of unknown size declares no CRC, so only an MD5 ETag verifies a part, whether it is buffered or
         // streamed.
         for (number, len) in [(1, 5 << 20), (2, 17 << 20)] {
@@ -214,17 +216,20 @@ async fn an_expected_etag_verifies_a_streamed_put() {
     let fixture = on_s3().await;
     let bytes = pattern(17 << 20, 1);
     let put = async |name: &str| {
-        let labels = Labels { name: Some(Etag(name.to_owned())), ..Labels::default() };
-        fixture.bucket.put(&key("k"), content(bytes.clone()), &labels, &Condition::None).await
+        let metadata = ObjectMetadata { etag: Some(Etag(name.to_owned())), ..ObjectMetadata::default() };
+        fixture.bucket.put(&key("k"), content(bytes.clone()), &metadata, &Condition::None).await
     };
-    let unnamed =
-        fixture.bucket.put(&key("k"), content(bytes.clone()), &Labels::default(), &Condition::None).await.unwrap();
+    let unnamed = fixture
+        .bucket
+        .put(&key("k"), content(bytes.clone()), &ObjectMetadata::default(), &Condition::None)
+        .await
+        .unwrap();
     assert!(unnamed.checked);
     assert_eq!(put(&unnamed.what.0).await.unwrap(), unnamed);
     assert!(put("it can be no sum").await.unwrap().checked, "the MD5 is computed locally");
     let is_verified = async |likely: &str| {
-        let labels = Labels { likely_name: Some(Etag(likely.to_owned())), ..Labels::default() };
-        fixture.bucket.put(&key("k"), content(bytes.clone()), &labels, &Condition::None).await.unwrap().checked
+        let metadata = ObjectMetadata { likely_etag: Some(Etag(likely.to_owned())), ..ObjectMetadata::default() };
+        fixture.bucket.put(&key("k"), content(bytes.clone()), &metadata, &Condition::None).await.unwrap().checked
     };
     assert!(is_verified(&unnamed.what.0).await && !is_verified(&"0".repeat(32)).await);
     // The server rejects the content because its MD5 differs.
@@ -235,7 +240,7 @@ async fn an_expected_etag_verifies_a_streamed_put() {
 async fn a_buffered_put_recomputes_a_wrong_expected_md5() {
     let fixture = on_s3().await;
     for name in ["5d41402abc4b2a76b9719d911017c592", "0123456789abcdef0123456789abcdef"] {
-        let named = Labels { name: Some(Etag(name.to_owned())), ..crate::bucket::setup::labels(true) };
+        let named = ObjectMetadata { etag: Some(Etag(name.to_owned())), ..crate::bucket::setup::metadata(true) };
         let written = fixture.bucket.put(&key("k"), content("hello"), &named, &Condition::None).await.unwrap();
         assert_eq!((&*written.what.0, written.checked), ("5d41402abc4b2a76b9719d911017c592", true));
         assert_eq!(fixture.bucket.head(&key("k")).await.unwrap().unwrap().is_as_written, Some(true));

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use rhio_blobs::bucket::folder::FolderRoot;
 use rhio_blobs::bucket::s3::{S3Config, S3Credentials, S3Login, S3Server};
-use rhio_blobs::bucket::{Body, BodyError, Bucket, BucketError, Condition, Content, Etag, Labels, Origin, Unfit};
+use rhio_blobs::bucket::{
+    Body, BodyError, Bucket, BucketError, Condition, Content, Etag, ObjectMetadata, Origin, Unfit,
+};
 use rhio_core::object::{Attributes, ObjectKey};
 use tempfile::TempDir;
 use testkit::{ObjectServer, WeedServer};
@@ -158,7 +160,7 @@ pub fn scripted_content(len: u64, chunks: Chunks<'_>) -> Content {
 }
 
 pub async fn put(bucket: &dyn Bucket, name: &str, bytes: impl Into<Bytes>) -> Etag {
-    let written = bucket.put(&key(name), content(bytes), &Labels::default(), &Condition::None).await;
+    let written = bucket.put(&key(name), content(bytes), &ObjectMetadata::default(), &Condition::None).await;
     let written = written.unwrap_or_else(|e| panic!("cannot put {name:?}: {e}"));
     assert!(written.checked, "{name:?} is verified by its checksum");
     written.what
@@ -203,7 +205,7 @@ pub async fn keys(bucket: &dyn Bucket) -> Vec<String> {
     objects.into_iter().map(|object| object.key.as_str().to_owned()).collect()
 }
 
-pub fn labels(origin: bool) -> Labels {
+pub fn metadata(origin: bool) -> ObjectMetadata {
     let pairs = [
         ("content-type", "text/csv; charset=utf-8"),
         ("cache-control", "no-cache"),
@@ -215,7 +217,7 @@ pub fn labels(origin: bool) -> Labels {
     let attributes = Attributes::all(pairs).expect("valid attributes");
     let digest = attributes.digest();
     let origin = origin.then(|| Origin { hash: "ab".repeat(32), author: "01".repeat(32), attributes: digest });
-    Labels { attributes, origin, ..Labels::default() }
+    ObjectMetadata { attributes, origin, ..ObjectMetadata::default() }
 }
 
 /// Pseudorandom bytes.

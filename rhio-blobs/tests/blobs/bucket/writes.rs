@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rhio_blobs::bucket::s3::{S3Bucket, S3Server, WriteOptions};
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, Labels, Upload};
+use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, ObjectMetadata, Upload};
 use rhio_core::object::Attributes;
 
 use crate::bucket::fake::{FakeServer, Request, Response};
@@ -64,9 +64,9 @@ fn etag() -> Etag {
     Etag("e".into())
 }
 
-fn tagged() -> Labels {
+fn tagged() -> ObjectMetadata {
     let attributes = Attributes::keep([("x-amz-meta-a".to_owned(), "1".to_owned())]);
-    Labels { attributes: attributes.tagged(vec![("t".into(), "1".into())]), ..Labels::default() }
+    ObjectMetadata { attributes: attributes.tagged(vec![("t".into(), "1".into())]), ..ObjectMetadata::default() }
 }
 
 /// Uploads one part and completes.
@@ -207,7 +207,7 @@ async fn a_part_has_a_crc_only_if_its_upload_declared_one() {
 async fn an_upload_resumes_with_or_without_declared_crcs(fixture: &Fixture) {
     let first = pattern(5 * MIB, 1);
     for (name, part_size) in [("declared", 5 << 20), ("undeclared", 1 << 30)] {
-        let upload = fixture.bucket.begin_sized(&key(name), &Labels::default(), part_size).await.unwrap();
+        let upload = fixture.bucket.begin_sized(&key(name), &ObjectMetadata::default(), part_size).await.unwrap();
         assert!(fixture.bucket.put_part(&upload, 1, 0, content(first.clone())).await.unwrap().checked);
 
         let restarted = connect(fixture.endpoint(), fixture.bucket.name());

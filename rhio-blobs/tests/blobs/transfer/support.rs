@@ -16,8 +16,8 @@ use iroh_blobs::util::{
 };
 use parking_lot::Mutex;
 use rhio_blobs::bucket::{
-    BodyError, Bucket, BucketError, Condition, Content, Etag, Labels, Limits, ListedUpload, Object, Page, Part, Upload,
-    Written,
+    BodyError, Bucket, BucketError, Condition, Content, Etag, Limits, ListedUpload, Object, ObjectMetadata, Page, Part,
+    Upload, Written,
 };
 use rhio_blobs::hashing::Hasher;
 use rhio_blobs::outboard::OutboardStore;
@@ -75,7 +75,7 @@ impl Bucket for MemoryBucket {
     }
 
     fn limits(&self) -> Limits {
-        Limits { min_part: 1, max_parts: 1, max_put: 0, max_copy: 0, held: 0 }
+        Limits { min_part: 1, max_parts: 1, max_put: 0, max_copy: 0, max_buffered: 0 }
     }
 
     async fn check(&self) -> Result<(), BucketError> {
@@ -111,14 +111,20 @@ impl Bucket for MemoryBucket {
     async fn head(&self, _: &ObjectKey) -> Result<Option<Object>, BucketError> {
         unsupported()
     }
-    async fn put(&self, _: &ObjectKey, _: Content, _: &Labels, _: &Condition) -> Result<Written<Etag>, BucketError> {
+    async fn put(
+        &self,
+        _: &ObjectKey,
+        _: Content,
+        _: &ObjectMetadata,
+        _: &Condition,
+    ) -> Result<Written<Etag>, BucketError> {
         unsupported()
     }
     async fn copy(
         &self,
         _: (&ObjectKey, &Etag),
         _: &ObjectKey,
-        _: &Labels,
+        _: &ObjectMetadata,
         _: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
         unsupported()
@@ -126,7 +132,7 @@ impl Bucket for MemoryBucket {
     async fn delete(&self, _: &ObjectKey) -> Result<(), BucketError> {
         unsupported()
     }
-    async fn begin(&self, _: &ObjectKey, _: &Labels) -> Result<Upload, BucketError> {
+    async fn begin(&self, _: &ObjectKey, _: &ObjectMetadata) -> Result<Upload, BucketError> {
         unsupported()
     }
     async fn put_part(&self, _: &Upload, _: u32, _: u64, _: Content) -> Result<Written<Part>, BucketError> {

@@ -17,7 +17,7 @@ fn messages(stream: &str, filter: &str) -> Offer {
 }
 
 fn admission_of(keys: &[u8]) -> Admission {
-    Admission::of(&Readers::Listed(keys.iter().map(|fill| public(*fill)).collect()), [7; 16])
+    Admission::of(&AllowedPeers::Listed(keys.iter().map(|fill| public(*fill)).collect()), [7; 16])
 }
 
 fn grant(offer: Offer) -> Grant {
@@ -56,7 +56,7 @@ fn a_grant_admits_listed_subscribers_until_it_expires() {
 
 #[test]
 fn key_hashes_depend_on_the_salt() {
-    let readers = Readers::Listed([public(2)].into());
+    let readers = AllowedPeers::Listed([public(2)].into());
     let [one, other] = [1, 2].map(|fill| Admission::of(&readers, [fill; 16]));
     assert_ne!(one, other);
     assert!(one.admits(&public(2)) && other.admits(&public(2)));
@@ -131,7 +131,7 @@ proptest! {
         let keys = (0..readers).map(|n| public(n as u8 + 1)).collect();
         let all = grant(messages(&"s".repeat(MAX_STREAM_NAME_LEN), "a.>"));
         let logs = std::iter::repeat_n(all.logs[1], logs).collect();
-        let signed = SignedGrant::sign(&key(1), Grant { admission: Admission::of(&Readers::Listed(keys), [0; 16]), logs, ..all });
+        let signed = SignedGrant::sign(&key(1), Grant { admission: Admission::of(&AllowedPeers::Listed(keys), [0; 16]), logs, ..all });
         let read = SignedGrant::read(signed.raw().clone()).unwrap();
         prop_assert!(read.statement().logs.len() <= MAX_LOGS);
     }
@@ -139,12 +139,13 @@ proptest! {
 
 #[test]
 fn changes_to_the_access_rule_are_detected() {
-    let allow = |fills: &[u8]| Readers::Listed(fills.iter().map(|fill| key(*fill).verifying_key().into()).collect());
+    let allow =
+        |fills: &[u8]| AllowedPeers::Listed(fills.iter().map(|fill| key(*fill).verifying_key().into()).collect());
     let of = |readers| Admission::of(&readers, [3; 16]);
-    assert!(of(allow(&[1, 2])).is_kept_by(&allow(&[1, 2, 3])) && of(allow(&[1])).is_kept_by(&Readers::Anyone));
+    assert!(of(allow(&[1, 2])).is_kept_by(&allow(&[1, 2, 3])) && of(allow(&[1])).is_kept_by(&AllowedPeers::Anyone));
     assert!(!of(allow(&[1, 2])).is_kept_by(&allow(&[1, 3])));
-    assert!(!of(Readers::Anyone).is_kept_by(&allow(&[1])), "an open grant admits unlisted nodes");
-    assert!(of(allow(&[1, 2])).is_of(&allow(&[2, 1])) && of(Readers::Anyone).is_of(&Readers::Anyone));
+    assert!(!of(AllowedPeers::Anyone).is_kept_by(&allow(&[1])), "an open grant admits unlisted nodes");
+    assert!(of(allow(&[1, 2])).is_of(&allow(&[2, 1])) && of(AllowedPeers::Anyone).is_of(&AllowedPeers::Anyone));
     assert!(!of(allow(&[1, 2])).is_of(&allow(&[1])) && !of(allow(&[1])).is_of(&allow(&[1, 2])));
-    assert!(!of(Readers::Anyone).is_of(&allow(&[])) && !of(allow(&[])).is_of(&Readers::Anyone));
+    assert!(!of(AllowedPeers::Anyone).is_of(&allow(&[])) && !of(allow(&[])).is_of(&AllowedPeers::Anyone));
 }

@@ -40,13 +40,13 @@ pub enum ReplicaCoverage {
 impl ReplicaCoverage {
     /// Of a stream with `whole` messages, by the replica's advertisement.
     pub fn of_stream(advertised: Option<Total>, whole: Total) -> Self {
-        let lag = advertised.map(|held| whole.items.saturating_sub(held.items));
+        let lag = advertised.map(|stored| whole.items.saturating_sub(stored.items));
         if lag.is_some_and(|lag| lag <= MAX_STREAM_LAG.max(whole.items / 10)) { Self::Enough } else { Self::Lacking }
     }
 
     /// Of a bucket with `whole` catalog entries, by the replica's advertisement.
     pub fn of_bucket(advertised: Option<Total>, whole: Total, session_age: u64) -> Self {
-        if advertised.is_some_and(|held| held.items >= whole.items) {
+        if advertised.is_some_and(|stored| stored.items >= whole.items) {
             Self::Enough
         } else {
             Self::Behind { session_age }

@@ -163,7 +163,7 @@ fn an_author_that_cannot_track_another_fallback_serves_everyone() {
 fn a_stream_replica_needs_most_of_the_log() {
     let total = |items| Total { items, bytes: 0 };
     let is_enough =
-        |held, whole| ReplicaCoverage::of_stream(Some(total(held)), total(whole)) == ReplicaCoverage::Enough;
+        |stored, whole| ReplicaCoverage::of_stream(Some(total(stored)), total(whole)) == ReplicaCoverage::Enough;
     assert!(is_enough(0, 10_000) && is_enough(90_000_000, 100_000_000));
     assert!(!is_enough(0, 10_001) && !is_enough(89_000_000, 100_000_000));
     assert_eq!(ReplicaCoverage::of_stream(None, total(0)), ReplicaCoverage::Lacking);

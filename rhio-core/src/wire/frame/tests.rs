@@ -43,12 +43,12 @@ fn samples() -> Vec<(&'static str, Frame)> {
         settled: None,
     };
     let empty = LogState { closed: false, head: None, pending: None, consumed: true, ..state.clone() };
-    let floor = Watermark { filter: filter.clone(), through: position(14, 15) };
+    let watermark = Watermark { filter: filter.clone(), through: position(14, 15) };
     let mut settled = Progress::default();
     [0, 1, 3, 300, 301].into_iter().for_each(|entry| settled.insert(entry));
     let (about, settled) = (LogDescriptor::bucket(author(), 3, "b"), Some(settled));
     let bucket = LogState { descriptor: about, through: Position::default(), settled, ..empty.clone() };
-    let pull = |next, held, want| Frame::Pull(Pull { log: descriptor().id(), next: OpSeq(next), held, want });
+    let pull = |next, previous, want| Frame::Pull(Pull { log: descriptor().id(), next: OpSeq(next), previous, want });
     let messages = |watermarks| Want::Messages { filter: filter.clone(), watermarks };
     let proven = Slot::Proven(Bytes::from_static(b"b.c"), record.proof());
     let slots = vec![Slot::Gone, Slot::Present(record, parts), Slot::LeftOut, proven];
@@ -56,7 +56,7 @@ fn samples() -> Vec<(&'static str, Frame)> {
         ("watch", Frame::Watch(Interest::Messages(filter.clone()))),
         ("watch-bucket", Frame::Watch(Interest::Bucket("b".to_owned()))),
         ("logs", Frame::Logs(vec![state, empty, bucket])),
-        ("pull", pull(8, Some(head().hash), messages(vec![floor]))),
+        ("pull", pull(8, Some(head().hash), messages(vec![watermark]))),
         ("pull-first", pull(0, None, messages(vec![]))),
         ("pull-bucket", pull(8, Some(head().hash), Want::Bucket)),
         ("pull-settle", pull(8, None, Want::Settle)),

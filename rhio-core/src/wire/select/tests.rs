@@ -92,9 +92,9 @@ fn replica_forwards_the_authors_omission() {
     let omission = narrow("a.*").omission(&operation, &selected).unwrap();
     assert!(omission.concerns(operation.hash(), &filter("a.*")) && omission.has(1) && !omission.has(0));
     // The replica has lost the third record.
-    let held = [all[0].clone(), all[3].clone()];
+    let present = [all[0].clone(), all[3].clone()];
     let (gone, outside) = (Selected::Gone, Selected::Outside);
-    let serve = |text| narrow(text).select_at_replica(&operation, &held, Some(&omission));
+    let serve = |text| narrow(text).select_at_replica(&operation, &present, Some(&omission));
     assert_eq!(serve("a.*"), [Selected::Record(0), outside, gone, Selected::Record(1)]);
     assert_eq!(serve("a.x"), [Selected::Record(0), outside, gone, Selected::Proven(1)]);
     assert_eq!(serve(">"), [Selected::Record(0), gone, gone, Selected::Record(1)], "another replica may have more");

@@ -27,14 +27,14 @@ use crate::server::class::Class;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Whether the called replica still leads.
+/// Whether the called instance still leads.
 pub type IsLeader = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// One attempt to reach the leader.
 pub struct Call<'a> {
     pub client: &'a Client,
     pub key: &'a SigningKey,
-    /// The leader's replica id; `None` accepts whichever replica leads.
+    /// The leader's instance id; `None` accepts whichever instance leads.
     pub leader: Option<&'a str>,
     /// Ends the wait for a former leader early.
     pub is_leader: IsLeader,

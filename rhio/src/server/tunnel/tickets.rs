@@ -1,5 +1,5 @@
 //! Admits each tunnelled request at most once, and only shortly after its caller reached this leader. A ticket holds a reading
-//! of the leader's own monotonic clock, so the replicas' clocks need not agree.
+//! of the leader's own monotonic clock, so the instances' clocks need not agree.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;

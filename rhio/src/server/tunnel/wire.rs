@@ -21,7 +21,7 @@ pub const FRAME_OVERHEAD: usize = 192;
 pub enum Message {
     /// The caller requests a ticket.
     Probe {
-        /// The id of the replica that should reply; `None` for whichever leads.
+        /// The id of the instance that should reply; `None` for whichever leads.
         replica: Option<String>,
     },
     Ticket(Ticket),
@@ -34,7 +34,7 @@ pub enum Message {
         class: Class,
     },
     Accepted,
-    /// The replica is busy, or is not the leader.
+    /// The instance is busy, or is not the leader.
     Refused,
     /// A part of an open link, in either direction.
     Frame(Frame),
@@ -54,7 +54,7 @@ pub fn reply_subject(inbox_prefix: &str, id: u128) -> String {
 pub struct Cipher([u8; 32]);
 
 impl Cipher {
-    /// The cipher that all replicas of a node share.
+    /// The cipher that all instances of a node share.
     pub fn new(key: &SigningKey) -> Self {
         Self(blake3::derive_key("rhio replica API forwarding v2", key.as_bytes()))
     }

@@ -193,7 +193,7 @@ where
     S: SourceEnd,
     L::Error: From<S::Error>,
 {
-    let mut evidence = Evidence { tail: None, same_server: true, all_answered: true, record: TailRecord::Held };
+    let mut evidence = Evidence { tail: None, same_server: true, all_answered: true, record: TailRecord::Stored };
     let Some(last) = logs.known.last_mut().filter(|log| is_same_incarnation(&log.descriptor, &wanted.about)) else {
         return Ok(evidence);
     };

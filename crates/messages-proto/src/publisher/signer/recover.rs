@@ -12,7 +12,7 @@ use rhio_core::log::tail::Tail;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TailRecord {
     /// It does, or the log is empty.
-    Held,
+    Stored,
     /// The record was removed normally; the stream has reached at least its sequence.
     Expired,
     /// The stream was truncated: it ends before the record, or has reused its sequence. It matches the log up to this
@@ -65,8 +65,8 @@ pub fn recover(evidence: Evidence) -> Continuity {
     let Some(tail) = evidence.tail else {
         return Continuity::Begin { after: Position::default(), reason: RolloverReason::First };
     };
-    if let TailRecord::Forgotten(held) = evidence.record {
-        return Continuity::Begin { after: held, reason: RolloverReason::SourceForgot };
+    if let TailRecord::Forgotten(stored) = evidence.record {
+        return Continuity::Begin { after: stored, reason: RolloverReason::SourceForgot };
     }
     if evidence.same_server || evidence.all_answered {
         return Continuity::Continue(tail);

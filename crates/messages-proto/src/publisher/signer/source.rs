@@ -38,7 +38,7 @@ pub trait SourceEnd {
 pub async fn tail_record<S: SourceEnd>(source: &S, tail: Tail) -> Result<TailRecord, S::Error> {
     let through = tail.through;
     if tail.head.is_none() {
-        return Ok(TailRecord::Held);
+        return Ok(TailRecord::Stored);
     }
     // Order matters: the second query sees a message stored between the two, so it is not mistaken for a signed one.
     let mut last = source.last().await?;
@@ -46,10 +46,10 @@ pub async fn tail_record<S: SourceEnd>(source: &S, tail: Tail) -> Result<TailRec
         last = source.confirmed_last().await?;
     }
     let later = source.first_after(through.time).await?;
-    let held = match later {
+    let stored = match later {
         // Earlier messages have later timestamps when the server's clock has gone back.
         Some(first) if first <= through.seq => match source.time_of(through.seq).await? {
-            Some(time) if time == through.time => return Ok(TailRecord::Held),
+            Some(time) if time == through.time => return Ok(TailRecord::Stored),
             _ => SourceSeq(first.0.saturating_sub(1)),
         },
         _ if last < through.seq => match source.time_of(last).await? {
@@ -59,14 +59,14 @@ pub async fn tail_record<S: SourceEnd>(source: &S, tail: Tail) -> Result<TailRec
         },
         _ => {
             return Ok(match source.time_of(through.seq).await? {
-                Some(time) if time == through.time => TailRecord::Held,
+                Some(time) if time == through.time => TailRecord::Stored,
                 None => TailRecord::Expired,
                 // Without a lookup by time, restart from the first message. Subscribers skip duplicates.
                 Some(_) => TailRecord::Forgotten(Position::default()),
             });
         }
     };
-    Ok(TailRecord::Forgotten(Position { seq: held, time: through.time }))
+    Ok(TailRecord::Forgotten(Position { seq: stored, time: through.time }))
 }
 
 #[cfg(test)]
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn present_record_is_held_and_removed_record_is_expired() {
-        assert_eq!(check(&[(4, 40), (5, 50), (6, 60)], 6, true), TailRecord::Held);
+        assert_eq!(check(&[(4, 40), (5, 50), (6, 60)], 6, true), TailRecord::Stored);
         assert_eq!(check(&[(6, 60)], 6, true), TailRecord::Expired);
         assert_eq!(check(&[], 5, true), TailRecord::Expired);
     }

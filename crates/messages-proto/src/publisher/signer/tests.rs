@@ -81,15 +81,15 @@ fn a_drained_queue_frees_the_capacity_of_a_burst() {
 #[test]
 fn a_log_is_continued_only_when_nothing_can_have_been_lost() {
     let tail = Tail { through: Position { seq: SourceSeq(9), time: 90 }, ..Tail::default() };
-    let sure = Evidence { tail: Some(tail), same_server: true, all_answered: false, record: TailRecord::Held };
+    let sure = Evidence { tail: Some(tail), same_server: true, all_answered: false, record: TailRecord::Stored };
     assert_eq!(recover(sure), Continuity::Continue(tail));
     assert_eq!(recover(Evidence { record: TailRecord::Expired, ..sure }), Continuity::Continue(tail));
     assert_eq!(recover(Evidence { same_server: false, all_answered: true, ..sure }), Continuity::Continue(tail));
     let silent = recover(Evidence { same_server: false, ..sure });
     assert_eq!(silent, Continuity::Begin { after: tail.through, reason: RolloverReason::ReaderSilent });
-    let held = Position { seq: SourceSeq(7), time: 70 };
-    let forgot = recover(Evidence { record: TailRecord::Forgotten(held), ..sure });
-    assert_eq!(forgot, Continuity::Begin { after: held, reason: RolloverReason::SourceForgot });
+    let stored = Position { seq: SourceSeq(7), time: 70 };
+    let forgot = recover(Evidence { record: TailRecord::Forgotten(stored), ..sure });
+    assert_eq!(forgot, Continuity::Begin { after: stored, reason: RolloverReason::SourceForgot });
     assert_eq!(forgot.start(), SourceSeq(8));
     assert_eq!(recover(Evidence { tail: None, ..sure }).start(), SourceSeq(1));
 }

@@ -67,8 +67,8 @@ impl LossEstimator {
 
     /// Takes a snapshot of the stream, and returns the number of new possible losses. `is_idle`: no delivery is known
     /// to be pending.
-    pub fn poll(&mut self, held: SourceSnapshot, is_idle: bool) -> u64 {
-        let SourceSnapshot { first: SourceSeq(first), last: SourceSeq(last), holes } = held;
+    pub fn poll(&mut self, stored: SourceSnapshot, is_idle: bool) -> u64 {
+        let SourceSnapshot { first: SourceSeq(first), last: SourceSeq(last), holes } = stored;
         // Every matching message that existed at the last poll has been delivered.
         if let Some(end) = self.end.take().filter(|_| is_idle) {
             self.next = self.next.max(end.saturating_add(1));
@@ -92,7 +92,7 @@ impl LossEstimator {
 mod tests {
     use super::*;
 
-    fn held(first: u64, last: u64) -> SourceSnapshot {
+    fn stored(first: u64, last: u64) -> SourceSnapshot {
         SourceSnapshot { first: SourceSeq(first), last: SourceSeq(last), holes: 0 }
     }
 
@@ -106,63 +106,63 @@ mod tests {
         for seq in [3, 4, 90] {
             unseen.delivered(SourceSeq(seq));
         }
-        assert_eq!(unseen.poll(held(1, 100), false), 0);
-        assert_eq!(unseen.poll(held(91, 200), true), 0, "they expired after delivery");
+        assert_eq!(unseen.poll(stored(1, 100), false), 0);
+        assert_eq!(unseen.poll(stored(91, 200), true), 0, "they expired after delivery");
     }
 
     #[test]
     fn drops_before_the_first_poll_count_once() {
         let mut unseen = at(1);
-        assert_eq!(unseen.poll(held(901, 1000), true), 900);
-        assert_eq!(unseen.poll(held(901, 1000), true), 0);
+        assert_eq!(unseen.poll(stored(901, 1000), true), 900);
+        assert_eq!(unseen.poll(stored(901, 1000), true), 0);
         unseen.delivered(SourceSeq(950));
-        assert_eq!(unseen.poll(held(901, 1000), true), 0);
+        assert_eq!(unseen.poll(stored(901, 1000), true), 0);
 
         // A delivery before the first poll gives the same count.
         let mut unseen = at(1);
         unseen.delivered(SourceSeq(950));
-        assert_eq!(unseen.poll(held(901, 1000), false), 900);
+        assert_eq!(unseen.poll(stored(901, 1000), false), 900);
     }
 
     #[test]
     fn lagging_consumer_counts_undelivered_drops() {
         let mut unseen = at(1);
         (1..=10).for_each(|seq| unseen.delivered(SourceSeq(seq)));
-        assert_eq!(unseen.poll(held(1, 500), false), 0);
+        assert_eq!(unseen.poll(stored(1, 500), false), 0);
         unseen.delivered(SourceSeq(400));
         unseen.delivered(SourceSeq(420));
-        assert_eq!(unseen.poll(held(300, 900), false), 289, "11 to 299");
+        assert_eq!(unseen.poll(stored(300, 900), false), 289, "11 to 299");
     }
 
     #[test]
     fn idle_publication_ignores_expiry_of_other_subjects() {
         let mut unseen = at(1);
-        assert_eq!(unseen.poll(held(1, 100), true), 0);
+        assert_eq!(unseen.poll(stored(1, 100), true), 0);
         for round in 1..50 {
-            assert_eq!(unseen.poll(held(round * 100 - 50, round * 100 + 100), true), 0, "{round}");
+            assert_eq!(unseen.poll(stored(round * 100 - 50, round * 100 + 100), true), 0, "{round}");
         }
-        assert_eq!(unseen.poll(held(9_000, 9_100), true), 9_000 - 5_001, "dropped between two polls");
+        assert_eq!(unseen.poll(stored(9_000, 9_100), true), 9_000 - 5_001, "dropped between two polls");
     }
 
     #[test]
     fn interior_deletes_are_possible_losses() {
         let mut unseen = at(1);
-        assert_eq!(unseen.poll(SourceSnapshot { holes: 7, ..held(1, 100) }, false), 7);
+        assert_eq!(unseen.poll(SourceSnapshot { holes: 7, ..stored(1, 100) }, false), 7);
         unseen.delivered(SourceSeq(100));
-        assert_eq!(unseen.poll(SourceSnapshot { holes: 7, ..held(1, 100) }, true), 0, "already counted");
-        assert_eq!(unseen.poll(SourceSnapshot { holes: 20, ..held(1, 100) }, true), 0, "deleted after delivery");
+        assert_eq!(unseen.poll(SourceSnapshot { holes: 7, ..stored(1, 100) }, true), 0, "already counted");
+        assert_eq!(unseen.poll(SourceSnapshot { holes: 20, ..stored(1, 100) }, true), 0, "deleted after delivery");
     }
 
     #[test]
     fn restart_resumes_at_the_checkpoint() {
         let mut unseen = at(1);
-        unseen.poll(SourceSnapshot { holes: 5, ..held(1, 100) }, true);
-        unseen.poll(SourceSnapshot { holes: 5, ..held(1, 100) }, true);
+        unseen.poll(SourceSnapshot { holes: 5, ..stored(1, 100) }, true);
+        unseen.poll(SourceSnapshot { holes: 5, ..stored(1, 100) }, true);
         let seen = unseen.checkpoint();
         assert_eq!(seen, LossCheckpoint { next: SourceSeq(101), holes: 5, unsaid: 0 });
         let mut next = LossEstimator::resume(seen, SourceSeq(20));
-        assert_eq!(next.poll(SourceSnapshot { holes: 5, ..held(90, 200) }, true), 0);
+        assert_eq!(next.poll(SourceSnapshot { holes: 5, ..stored(90, 200) }, true), 0);
         let mut later = LossEstimator::resume(seen, SourceSeq(20));
-        assert_eq!(later.poll(SourceSnapshot { holes: 5, ..held(150, 200) }, true), 49);
+        assert_eq!(later.poll(SourceSnapshot { holes: 5, ..stored(150, 200) }, true), 49);
     }
 }

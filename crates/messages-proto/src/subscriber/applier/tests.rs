@@ -151,9 +151,9 @@ fn a_commit_is_bounded() {
 #[test]
 fn pull_resumes_after_the_last_received_operation() {
     let (mut author, mut applier) = (Author::new(), applier());
-    assert_eq!((applier.pull().next, applier.pull().held), (OpSeq(0), None));
+    assert_eq!((applier.pull().next, applier.pull().previous), (OpSeq(0), None));
     applier.receive(author.batch(&[1])).unwrap();
-    assert_eq!((applier.pull().next, applier.pull().held), (OpSeq(1), author.head.map(|head| head.hash)));
+    assert_eq!((applier.pull().next, applier.pull().previous), (OpSeq(1), author.head.map(|head| head.hash)));
 }
 
 #[test]

@@ -33,7 +33,7 @@ struct Stream {
     /// It drops silently, and its records are consumed at once.
     is_queue: bool,
     /// The source sequence of each stored record; 0 for another writer's message.
-    held: Vec<u64>,
+    present: Vec<u64>,
     /// The number of trailing messages that are not stored yet.
     in_flight: usize,
     answers: Vec<(usize, WriteOutcome)>,
@@ -44,8 +44,8 @@ struct Stream {
 impl Stream {
     fn new(seed: u64, has_faults: bool) -> Self {
         let rng = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-        let (held, answers, bursts) = (vec![0; 3], Vec::new(), Vec::new());
-        Self { rng, has_faults, late: false, is_queue: false, held, in_flight: 0, answers, leaderless: 0, bursts }
+        let (present, answers, bursts) = (vec![0; 3], Vec::new(), Vec::new());
+        Self { rng, has_faults, late: false, is_queue: false, present, in_flight: 0, answers, leaderless: 0, bursts }
     }
 
     fn draw(&mut self, below: usize) -> usize {
@@ -68,14 +68,14 @@ impl Stream {
 
     fn store(&mut self, record: u64) -> LocalSeq {
         if self.has_faults && self.draw(4) == 0 {
-            self.held.push(0);
+            self.present.push(0);
         }
-        self.held.push(record);
-        LocalSeq(self.held.len() as u64)
+        self.present.push(record);
+        LocalSeq(self.present.len() as u64)
     }
 
     fn ours(&self) -> Vec<u64> {
-        self.held.iter().copied().filter(|record| *record > 0).collect()
+        self.present.iter().copied().filter(|record| *record > 0).collect()
     }
 }
 
@@ -133,11 +133,11 @@ impl Target for Stream {
         if self.leaderless > 0 {
             return Ok(None);
         }
-        let given = self.held.len() as u64;
+        let given = self.present.len() as u64;
         Ok(Some(StreamEnd { given: LocalSeq(given), stored: LocalSeq(given - self.in_flight as u64) }))
     }
 
-    async fn held(
+    async fn present(
         &mut self,
         records: &[Outgoing],
         after: LocalSeq,
@@ -148,7 +148,7 @@ impl Target for Stream {
         if self.is_queue {
             return Ok(records.iter().zip(numbers).map(|(record, at)| (record.position, LocalSeq(at + 1))).collect());
         }
-        let place = |at: u64| (self.held[at as usize], LocalSeq(at + 1));
+        let place = |at: u64| (self.present[at as usize], LocalSeq(at + 1));
         let wanted = |(record, seq): (u64, LocalSeq)| {
             let found = records.iter().find(|wanted| wanted.position.seq.0 == record)?;
             Some((found.position, seq))
@@ -176,7 +176,7 @@ fn each_record_is_stored_once_and_in_order_whenever_the_leader_changes() {
         let mut stream = Stream::new(seed, true);
         let last = write_all(&mut stream, &records).unwrap();
         assert_eq!(stream.ours(), (1..=records.len() as u64).collect::<Vec<_>>(), "seed {seed}");
-        assert_eq!(stream.held[last.0 as usize - 1], records.len() as u64, "seed {seed}");
+        assert_eq!(stream.present[last.0 as usize - 1], records.len() as u64, "seed {seed}");
     }
 }
 

@@ -5,7 +5,9 @@ use rhio_core::log::record::Position;
 use rhio_core::wire::Watermark;
 
 use super::continuation::{BACKLOG_GRACE, SIGNING_GRACE};
+use super::copies_end::CopiesEnd;
 use super::error::{DedupError, Recheck};
+use super::existing_copies::{ExistingCopies, ExistingCopy, Watermarks};
 use super::guard::DedupGuard;
 use super::holes::HoleSearch;
 use super::io::{Io, Payloads, Rival};
@@ -14,46 +16,44 @@ use super::other_logs::OtherLog;
 use super::overtaken::Tail;
 use super::same_source;
 use super::target::{Target, start_time};
-use super::twins::{Twin, Twins, Watermarks};
-use super::twins_end::TwinsEnd;
 use super::undecided::{Trust, apply_start, refuse_refuted, refuse_unrecorded};
-use crate::identity::prefix::TwinPrefix;
+use crate::identity::prefix::CopyPrefix;
 use crate::identity::source::precedes;
 use crate::subscriber::applier::{Cursor, FoundRecords};
 use crate::subscriber::readers::{OperationReader, ReadOperation};
 use crate::subscriber::resume::ResumePoint;
 
-/// The twins that earlier commits rely on, if the destination has lost some. Recovery must refute the commits that they
-/// [support](TwinsEnd::supports).
-pub async fn lost_twins<I: Io>(io: &I) -> Result<Option<TwinsEnd>, I::Error> {
-    let Some(end) = io.twins_end() else { return Ok(None) };
+/// The existing copies that earlier commits rely on, if the destination has lost some. Recovery must refute the commits
+/// that they [support](CopiesEnd::supports).
+pub async fn lost_copies<I: Io>(io: &I) -> Result<Option<CopiesEnd>, I::Error> {
+    let Some(end) = io.copies_end() else { return Ok(None) };
     let stored_at = io.message(end.last).await?.map(|message| message.time);
     Ok(end.is_lost(io.last_seq().await?, stored_at).then_some(end))
 }
 
 /// Compares a log from the checkpoint in `point` on, and adds the resulting watermarks there. `recheck` is the request
-/// of the previous session's guard, if there was one. `refuted` is what [`lost_twins`] returned before that checkpoint
+/// of the previous session's guard, if there was one. `refuted` is what [`lost_copies`] returned before that checkpoint
 /// was loaded.
 pub async fn compare<I: Io>(
     target: &Target<'_, I>,
     predecessors: &[OtherLog<I::Subject>],
     point: &mut ResumePoint,
     recheck: Recheck,
-    refuted: Option<TwinsEnd>,
+    refuted: Option<CopiesEnd>,
 ) -> Result<Option<DedupGuard>, I::Error> {
     if target.scope.is_covered() {
         // Other subscriptions write all of this one's subjects.
         return Ok(None);
     }
     let comparison = Comparison::new(target, predecessors, point, recheck);
-    let Outcome { guard, uncompared_until, twins_end } =
+    let Outcome { guard, uncompared_until, copies_end } =
         comparison.find_watermarks(&mut point.watermarks, &mut point.found).await?;
-    if twins_end.is_some() || refuted.is_some() {
+    if copies_end.is_some() || refuted.is_some() {
         // The new record would hide a loss since the checkpoint was loaded.
-        if refuted.is_none() && lost_twins(target.io).await?.is_some() {
+        if refuted.is_none() && lost_copies(target.io).await?.is_some() {
             return Err(DedupError::Recheck(recheck).into());
         }
-        target.io.set_twins_end(twins_end).await?;
+        target.io.set_copies_end(copies_end).await?;
     }
     let until = uncompared_until.filter(|until| *until > comparison.reached);
     if until != comparison.uncompared_until {
@@ -64,20 +64,20 @@ pub async fn compare<I: Io>(
 
 struct Outcome {
     guard: Option<DedupGuard>,
-    /// The source timestamp up to which later sessions have to scan the whole destination, because twins of records after
-    /// their checkpoint may precede this session's writes.
+    /// The source timestamp up to which later sessions have to scan the whole destination, because existing copies of
+    /// records after their checkpoint may precede this session's writes.
     uncompared_until: Option<u64>,
-    /// `None` unless twins have given a watermark.
-    twins_end: Option<TwinsEnd>,
+    /// `None` unless existing copies have given a watermark.
+    copies_end: Option<CopiesEnd>,
 }
 
 impl Outcome {
     fn finished(guard: Option<DedupGuard>) -> Self {
-        Self { guard, uncompared_until: None, twins_end: None }
+        Self { guard, uncompared_until: None, copies_end: None }
     }
 }
 
-/// Which messages of the destination can be twins.
+/// Which messages of the destination can be existing copies.
 enum Scan {
     Nothing,
     After(LocalSeq),
@@ -139,36 +139,38 @@ impl<'a, I: Io> Comparison<'a, I> {
             guard.horizon = ahead;
             return Ok(Outcome::finished(ahead.map(|_| guard)));
         };
-        let mut twins = Twins::scan(self.target, &self.rivals, after, self.cursor.local).await?;
-        refuse_unrecorded(start, Vec::from_iter(twins.unrecorded()), watermarks)?;
-        if twins.has_original {
+        let mut existing_copies = ExistingCopies::scan(self.target, &self.rivals, after, self.cursor.local).await?;
+        refuse_unrecorded(start, Vec::from_iter(existing_copies.unrecorded()), watermarks)?;
+        if existing_copies.has_original {
             io.mark_original().await?;
         }
         let is_partial = after > LocalSeq(0);
         guard.scanned_from = is_partial.then_some(self.reached);
-        // Nothing is compared if no twin is possible, or if a partial scan found no candidate later than `reached`.
-        let Some(horizon) = twins.newest().filter(|horizon| *horizon > self.reached || !is_partial) else {
-            self.test_for_holes(&twins, self.recheck.seen, watermarks).await?;
+        // Nothing is compared if no existing copy is possible, or if a partial scan found no candidate later than `reached`.
+        let Some(horizon) = existing_copies.newest().filter(|horizon| *horizon > self.reached || !is_partial) else {
+            self.test_for_holes(&existing_copies, self.recheck.seen, watermarks).await?;
             return Ok(Outcome::finished(Some(guard)));
         };
         let mut tail = Tail::new(self.cursor.local);
-        let prefix = self.read_manifests(&mut twins, horizon, &mut guard, &mut tail).await?;
+        let prefix = self.read_manifests(&mut existing_copies, horizon, &mut guard, &mut tail).await?;
         let last_compared = guard.compared.0.checked_sub(1).map(OpSeq).max(self.recheck.seen);
-        if self.test_for_holes(&twins, last_compared, watermarks).await? == Trust::Withdrawn {
+        if self.test_for_holes(&existing_copies, last_compared, watermarks).await? == Trust::Withdrawn {
             return Ok(Outcome::finished(Some(guard)));
         }
-        let Watermarks { mut verified, unverified, unrecorded } = twins.watermarks(prefix).await?;
+        let Watermarks { mut verified, unverified, unrecorded } = existing_copies.watermarks(prefix).await?;
         refuse_unrecorded(start, unrecorded, &mut verified)?;
         guard.unverified = apply_start(start, unverified, &mut verified);
         // Watermarks are not stored, so a session that ends before it has passed them leaves them to the next.
         let unpassed = verified.iter().map(|watermark| watermark.through.time).max();
         let uncompared_until =
-            guard.horizon.and(twins.newest_unattributed_twin).max(self.awaited_until(&guard)).max(unpassed);
-        let mut twins_end = None;
+            guard.horizon.and(existing_copies.newest_unattributed_copy).max(self.awaited_until(&guard)).max(unpassed);
+        let mut copies_end = None;
         if !verified.is_empty() {
-            let stored_at = io.message(twins.last).await?.map(|message| message.time);
-            twins_end = Some(TwinsEnd { checkpoint: self.cursor.local, last: twins.last, stored_at });
-            if let Some(overtaken) = Box::pin(tail.find(self.target, self.cursor.head, twins.copied_until)).await? {
+            let stored_at = io.message(existing_copies.last).await?.map(|message| message.time);
+            copies_end = Some(CopiesEnd { checkpoint: self.cursor.local, last: existing_copies.last, stored_at });
+            if let Some(overtaken) =
+                Box::pin(tail.find(self.target, self.cursor.head, existing_copies.copied_until)).await?
+            {
                 overtaken.apply(&mut verified, found);
             }
         }
@@ -176,7 +178,7 @@ impl<'a, I: Io> Comparison<'a, I> {
             io.report_present(watermark.through);
             watermarks.push(watermark);
         }
-        Ok(Outcome { guard: Some(guard), uncompared_until, twins_end })
+        Ok(Outcome { guard: Some(guard), uncompared_until, copies_end })
     }
 
     /// The latest source timestamp after `reached` up to which another author has delivered the log's subjects, before they
@@ -206,7 +208,7 @@ impl<'a, I: Io> Comparison<'a, I> {
         // With a checkpoint from another node, this one has never looked at the stream.
         let is_inherited = self.predecessors.iter().any(|other| other.descriptor.same_origin(log))
             && io.own_logs().iter().all(|own| !own.has_checkpoint);
-        // The twins that the log has yet to reach precede whatever was written since the last comparison.
+        // The existing copies that the log has yet to reach precede whatever was written since the last comparison.
         let is_unfinished = self.uncompared_until.is_some();
         if has_passed && !is_inherited && !is_unfinished {
             return Scan::Nothing;
@@ -218,22 +220,24 @@ impl<'a, I: Io> Comparison<'a, I> {
         Scan::After(if is_full { LocalSeq(0) } else { self.cursor.local })
     }
 
-    /// Looks for twins of the log's records up to the source timestamp `horizon`, and notes in `guard` how far that got.
+    /// Looks for existing copies of the log's records up to the source timestamp `horizon`, and notes in `guard` how far
+    /// that got.
     async fn read_manifests(
         &self,
-        twins: &mut Twins<'_, I>,
+        existing_copies: &mut ExistingCopies<'_, I>,
         horizon: u64,
         guard: &mut DedupGuard,
         tail: &mut Tail,
-    ) -> Result<TwinPrefix<Twin>, I::Error> {
+    ) -> Result<CopyPrefix<ExistingCopy>, I::Error> {
         let Target { io, log, .. } = *self.target;
-        let mut prefix = TwinPrefix::new(log.source().map_or(0, |source| source.created));
+        let mut prefix = CopyPrefix::new(log.source().map_or(0, |source| source.created));
         let mut manifests = io.read_log(log, self.cursor.head, Payloads::None);
         guard.horizon = Some(horizon);
         loop {
             let state = io.with_logs(|logs| state_of(logs, log));
             let announced = state.as_ref().and_then(|state| state.head).map(|head| head.seq).max(self.recheck.seen);
-            // Past the announced end, wait only if the last record had no twin (`is_open`), as a later twin may cover it.
+            // Past the announced end, wait only if the last record had no existing copy (`is_open`), as a later existing
+            // copy may cover it.
             let grace = match state {
                 _ if announced >= Some(guard.compared) => None,
                 Some(state) if prefix.is_open() && !state.closed => {
@@ -244,7 +248,7 @@ impl<'a, I: Io> Comparison<'a, I> {
             let Some(ReadOperation { operation, .. }) = manifests.next(grace).await? else { break };
             for record in operation.records() {
                 if !self.covered.iter().any(|through| precedes(record.position, *through)) {
-                    tail.add(record.position, twins.compare(record, &mut prefix).await?);
+                    tail.add(record.position, existing_copies.compare(record, &mut prefix).await?);
                 }
             }
             guard.compared = operation.seq().next();
@@ -259,17 +263,17 @@ impl<'a, I: Io> Comparison<'a, I> {
     /// `seen` is an operation that the provider is known to have.
     async fn test_for_holes(
         &self,
-        twins: &Twins<'_, I>,
+        existing_copies: &ExistingCopies<'_, I>,
         seen: Option<OpSeq>,
         watermarks: &mut Vec<Watermark>,
     ) -> Result<Trust, I::Error> {
         let Self { target, cursor, reached, presumed_start, .. } = *self;
-        let search = HoleSearch { target, twins, cursor, reached, presumed_start, seen };
+        let search = HoleSearch { target, existing_copies, cursor, reached, presumed_start, seen };
         let refuted = Box::pin(search.find()).await?;
         Ok(refuse_refuted(target.start, refuted, watermarks)?)
     }
 
-    /// The source timestamp up to which history that the provider does not have yet may have twins, as in a seed.
+    /// The source timestamp up to which history that the provider does not have yet may have existing copies, as in a seed.
     fn awaited_until(&self, guard: &DedupGuard) -> Option<u64> {
         let Target { io, log, .. } = *self.target;
         let at_author = io.with_logs(|logs| state_of(logs, log)).filter(|log| !log.closed && io.replica().is_none());

@@ -23,11 +23,12 @@ pub struct DedupGuard {
     recheck: Recheck,
     /// The first operation that was not compared.
     pub(super) compared: OpSeq,
-    /// The latest source timestamp that a twin can have.
+    /// The latest source timestamp that an existing copy can have.
     pub(super) horizon: Option<u64>,
     /// The timestamp up to which the subscriber had the log's messages, if the destination was scanned only from there.
     pub(super) scanned_from: Option<u64>,
-    /// The checkpoints of earlier authors that are probably in the same source stream, and that no twin confirms or refutes.
+    /// The checkpoints of earlier authors that are probably in the same source stream, and that no existing copy confirms
+    /// or refutes.
     pub(super) unverified: Vec<Watermark>,
     /// The session's watermarks, if there are such checkpoints.
     watermarks: Vec<Watermark>,

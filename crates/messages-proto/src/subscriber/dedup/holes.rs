@@ -1,6 +1,6 @@
-//! Tests the presumption that one subscriber wrote the destination's [unattributed](Twins::is_unattributed) messages. After
-//! a loss of the state stream it holds, and the last of them stands for all earlier ones. It does not if subscribers with
-//! other state streams wrote different subjects, and stopped at different positions.
+//! Tests the presumption that one subscriber wrote the destination's [unattributed](ExistingCopies::is_unattributed)
+//! messages. After a loss of the state stream it holds, and the last of them stands for all earlier ones. It does not if
+//! subscribers with other state streams wrote different subjects, and stopped at different positions.
 //!
 //! One subscriber writes a log in order. So each message that the destination lacks between two that it stores has left an
 //! unused sequence between them. A *hole* is a run of missing messages for which there are too few such sequences.
@@ -21,15 +21,15 @@ use rhio_core::log::record::Position;
 use rhio_core::wire::Watermark;
 
 use super::error::DedupError;
+use super::existing_copies::ExistingCopies;
 use super::io::Io;
 use super::target::Target;
-use super::twins::Twins;
 use crate::identity::source::precedes;
 use crate::subscriber::applier::Cursor;
 
 pub(super) struct HoleSearch<'a, I: Io> {
     pub target: &'a Target<'a, I>,
-    pub twins: &'a Twins<'a, I>,
+    pub existing_copies: &'a ExistingCopies<'a, I>,
     pub cursor: Cursor,
     /// The source timestamp up to which the checkpoint or a watermark covers all subjects.
     pub reached: u64,
@@ -43,19 +43,19 @@ impl<I: Io> HoleSearch<'_, I> {
     /// The watermark that the unattributed messages seem to give, if a hole refutes it or the log pauses before it.
     /// Fails while the provider's logs end too early to decide.
     pub async fn find(&self) -> Result<Option<Watermark>, I::Error> {
-        let Self { target, twins, cursor, reached, presumed_start, seen } = *self;
-        let Some(newest) = twins.newest_unattributed.filter(|newest| *newest > cursor.through.time) else {
+        let Self { target, existing_copies, cursor, reached, presumed_start, seen } = *self;
+        let Some(newest) = existing_copies.newest_unattributed.filter(|newest| *newest > cursor.through.time) else {
             return Ok(None);
         };
         // An unattributed message from another origin may yet become a watermark.
-        let has_twins_ahead = twins.newest_unattributed_twin > Some(reached);
+        let has_copies_ahead = existing_copies.newest_unattributed_copy > Some(reached);
         // A checkpoint in this or a related log shows that the subscription has already continued these messages.
-        let has_continued = cursor.local > LocalSeq(0) && !has_twins_ahead;
+        let has_continued = cursor.local > LocalSeq(0) && !has_copies_ahead;
         if has_continued || self.has_earlier_checkpoint().await? {
             return Ok(None);
         }
-        let mut inventory = Inventory::scan(target, twins, cursor.through, reached).await?;
-        let reading = Reading { target, twins, cursor, presumed_start, seen };
+        let mut inventory = Inventory::scan(target, existing_copies, cursor.through, reached).await?;
+        let reading = Reading { target, existing_copies, cursor, presumed_start, seen };
         let findings = reading.run(&mut inventory, Pass::Manifests, newest).await?;
         // Recovery relies on the log's own messages at once, so no later comparison could test them.
         if let Some(own) = inventory.last_own.filter(|own| findings.paused.is_some_and(|at| at.time < own.time)) {
@@ -66,7 +66,7 @@ impl<I: Io> HoleSearch<'_, I> {
         }
         if let Some((from, last)) = findings.hole.zip(findings.last)
             && !precedes(last, from)
-            && !twins.has_original
+            && !existing_copies.has_original
             && !is_store(target.log)
         {
             inventory.unload();

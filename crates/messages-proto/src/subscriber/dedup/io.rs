@@ -12,9 +12,9 @@ use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
 use rhio_core::wire::{LogState, Watermark};
 
+use super::copies_end::CopiesEnd;
 use super::error::DedupError;
 use super::listing::Next;
-use super::twins_end::TwinsEnd;
 use crate::subscriber::readers::{MessageReader, OperationReader, StoredMessage};
 
 /// One subscription's IO while it opens one log.
@@ -172,10 +172,10 @@ pub trait State: Driver {
 
     fn set_uncompared_until(&self, until: Option<u64>) -> impl Future<Output = Result<(), Self::Error>>;
 
-    fn twins_end(&self) -> Option<TwinsEnd>;
+    fn copies_end(&self) -> Option<CopiesEnd>;
 
-    /// This has to precede the commit that skips the twins.
-    fn set_twins_end(&self, end: Option<TwinsEnd>) -> impl Future<Output = Result<(), Self::Error>>;
+    /// This has to precede the commit that skips the existing copies.
+    fn set_copies_end(&self, end: Option<CopiesEnd>) -> impl Future<Output = Result<(), Self::Error>>;
 
     /// The position up to which the log's presumed messages are reported already.
     fn presumed_through(&self) -> Position;
@@ -183,7 +183,7 @@ pub trait State: Driver {
     /// Stores the notice about presumed messages, which has to precede the commit that skips them.
     fn report_presumed(&self, skipped: Skipped) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Reports a watermark that twins have given.
+    /// Reports a watermark that existing copies have given.
     fn report_present(&self, through: Position);
 
     /// Records that the destination has copies from the [original](crate::subscriber::original) rhio.

@@ -1,5 +1,5 @@
 //! Finds a write that the destination has dropped while it stored later ones, among the uncommitted writes of an earlier
-//! log. That log's session would have repaired the gap, so its last twin must not cover it.
+//! log. That log's session would have repaired the gap, so its last existing copy must not cover it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,16 +17,17 @@ use crate::identity::source::precedes;
 use crate::subscriber::found::FoundRecords;
 use crate::subscriber::readers::{MessageReader, OperationReader, ReadOperation};
 
-/// No session has that many writes in flight, so a gap before more twins is not a dropped write.
+/// No session has that many writes in flight, so a gap before more existing copies is not a dropped write.
 const MAX_OVERTAKING: u64 = 65_536;
 
 /// What the destination has of one record.
 pub(super) enum Sighting {
     Missing,
-    /// A twin that a checkpoint covers, or that this state stream's subscriptions have not written.
+    /// An existing copy that a checkpoint covers, or that this state stream's subscriptions have not written.
     Settled(Option<LocalSeq>),
-    /// A twin that an earlier log has written under `filter`, after its checkpoint at the destination sequence `checkpoint`.
-    /// That is `None` if it was lost with the state stream, so that any twin may have been uncommitted.
+    /// An existing copy that an earlier log has written under `filter`, after its checkpoint at the destination sequence
+    /// `checkpoint`. That is `None` if it was lost with the state stream, so that any existing copy may have been
+    /// uncommitted.
     Uncommitted {
         local: LocalSeq,
         filter: Filter,
@@ -34,23 +35,23 @@ pub(super) enum Sighting {
     },
 }
 
-/// Consecutive records without a twin, before an uncommitted one.
+/// Consecutive records without an existing copy, before an uncommitted one.
 struct Gap {
     first: Position,
     last: Position,
-    /// The subjects that were written in order with the twin.
+    /// The subjects that were written in order with the existing copy.
     filter: Filter,
-    /// The destination sequences of the twins around it.
+    /// The destination sequences of the existing copies around it.
     after: LocalSeq,
     before: LocalSeq,
     /// The records may have been committed long ago, and deleted since.
     may_be_old: bool,
-    /// How many twins of the tail precede it.
+    /// How many existing copies of the tail precede it.
     index: u64,
 }
 
 impl Gap {
-    /// How many sequences the destination has assigned between the twins. `None` if those are in reverse order.
+    /// How many sequences the destination has assigned between the existing copies. `None` if those are in reverse order.
     fn width(&self) -> Option<u64> {
         self.before.0.checked_sub(self.after.next().0)
     }
@@ -60,17 +61,17 @@ impl Gap {
         self.width() != Some(0) && stream.first > self.after.next()
     }
 
-    /// Whether a sequence without a message between the twins would explain why the records are missing.
+    /// Whether a sequence without a message between the existing copies would explain why the records are missing.
     fn may_have_been_deleted(&self, capabilities: StreamCapabilities) -> bool {
         self.width() != Some(0) && (capabilities.forgets_writes() || self.may_be_old)
     }
 
-    /// Whether the original rhio may have delivered one of the records, so that it has no twin.
+    /// Whether the original rhio may have delivered one of the records, so that it has no existing copy.
     fn may_have_copy(&self, record: Position, copied_until: Option<u64>) -> bool {
         self.may_be_old && Some(record.time) <= copied_until
     }
 
-    /// The earlier log's messages from the twin after the gap on. The compared log may not list all of them yet.
+    /// The earlier log's messages from the existing copy after the gap on. The compared log may not list all of them yet.
     async fn later<I: Io>(
         &self,
         target: &Target<'_, I>,
@@ -100,13 +101,13 @@ impl Gap {
     }
 }
 
-/// The log's records after the last settled twin.
+/// The log's records after the last settled existing copy.
 pub(super) struct Tail {
-    /// The destination sequence of the last twin.
+    /// The destination sequence of the last existing copy.
     end: LocalSeq,
     /// The first and last record since then.
     missing: Option<(Position, Position)>,
-    twins: u64,
+    existing_copies: u64,
     gaps: VecDeque<Gap>,
 }
 
@@ -117,7 +118,7 @@ pub(super) struct Overtaken {
 }
 
 impl Overtaken {
-    /// Ends the watermarks before the record. The applier then reorders the later twins, as it does its own writes.
+    /// Ends the watermarks before the record. The applier then reorders the later existing copies, as it does its own writes.
     pub fn apply(self, watermarks: &mut [Watermark], found: &mut FoundRecords) {
         for watermark in watermarks.iter_mut().filter(|watermark| precedes(self.record, watermark.through)) {
             watermark.through = self.record.just_before();
@@ -128,7 +129,7 @@ impl Overtaken {
 
 impl Tail {
     pub fn new(checkpoint: LocalSeq) -> Self {
-        Self { end: checkpoint, missing: None, twins: 0, gaps: VecDeque::new() }
+        Self { end: checkpoint, missing: None, existing_copies: 0, gaps: VecDeque::new() }
     }
 
     /// Adds the log's next record.
@@ -136,19 +137,27 @@ impl Tail {
         match sighting {
             Sighting::Missing => self.missing = Some((self.missing.map_or(position, |(first, _)| first), position)),
             Sighting::Settled(local) => *self = Self::new(local.unwrap_or(self.end)),
-            Sighting::Uncommitted { local, filter, checkpoint } => self.add_twin(local, filter, checkpoint),
+            Sighting::Uncommitted { local, filter, checkpoint } => self.add_copy(local, filter, checkpoint),
         }
     }
 
-    fn add_twin(&mut self, local: LocalSeq, filter: Filter, checkpoint: Option<LocalSeq>) {
+    fn add_copy(&mut self, local: LocalSeq, filter: Filter, checkpoint: Option<LocalSeq>) {
         if let Some((first, last)) = self.missing.take() {
             let after = self.end.max(checkpoint.unwrap_or_default());
             let may_be_old = checkpoint.is_none();
-            self.gaps.push_back(Gap { first, last, filter, after, before: local, may_be_old, index: self.twins });
+            self.gaps.push_back(Gap {
+                first,
+                last,
+                filter,
+                after,
+                before: local,
+                may_be_old,
+                index: self.existing_copies,
+            });
         }
         self.end = local;
-        self.twins += 1;
-        self.gaps.pop_front_if(|gap| self.twins - gap.index > MAX_OVERTAKING);
+        self.existing_copies += 1;
+        self.gaps.pop_front_if(|gap| self.existing_copies - gap.index > MAX_OVERTAKING);
     }
 
     /// Manifests show no subjects, so this reads the payloads of the gaps. The records were read after `head`. Those up to
@@ -227,14 +236,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gap_is_forgotten_after_more_twins_than_a_session_has_in_flight() {
+    fn a_gap_is_forgotten_after_more_existing_copies_than_a_session_has_in_flight() {
         let filter = Filter::parse("a.>").unwrap();
-        let twin = |local| Sighting::Uncommitted { local: LocalSeq(local), filter: filter.clone(), checkpoint: None };
+        let existing_copy =
+            |local| Sighting::Uncommitted { local: LocalSeq(local), filter: filter.clone(), checkpoint: None };
         let mut tail = Tail::new(LocalSeq(0));
         tail.add(Position::default(), Sighting::Missing);
-        (1..=MAX_OVERTAKING).for_each(|local| tail.add(Position::default(), twin(local)));
+        (1..=MAX_OVERTAKING).for_each(|local| tail.add(Position::default(), existing_copy(local)));
         assert_eq!(tail.gaps.len(), 1);
-        tail.add(Position::default(), twin(MAX_OVERTAKING + 1));
+        tail.add(Position::default(), existing_copy(MAX_OVERTAKING + 1));
         assert!(tail.gaps.is_empty());
     }
 }

@@ -36,7 +36,7 @@ struct Node {
     known: Vec<LogDescriptor>,
     commits: RefCell<Vec<(LogId, Committed)>>,
     /// The destination sequences that hold a record, each with its source position.
-    held: Vec<(u64, Position)>,
+    stored: Vec<(u64, Position)>,
     /// The results of successive scans. The last one repeats.
     scans: RefCell<Vec<Vec<u64>>>,
     waits: RefCell<usize>,
@@ -51,10 +51,10 @@ struct Node {
 
 impl Node {
     /// A node with these `(operation, destination sequence)` commits of one log.
-    fn with(log: &LogDescriptor, commits: &[(u64, u64)], held: &[u64]) -> Self {
+    fn with(log: &LogDescriptor, commits: &[(u64, u64)], stored: &[u64]) -> Self {
         let mut node = Self { known: vec![log.clone()], ..Self::default() };
         node.commit(log, commits);
-        node.held = held.iter().map(|local| (*local, Position::default())).collect();
+        node.stored = stored.iter().map(|local| (*local, Position::default())).collect();
         node
     }
 
@@ -129,7 +129,7 @@ impl LocalStream for Node {
         through: Position,
         _committed: u64,
     ) -> Result<bool, !> {
-        Ok(self.held.iter().any(|(number, reach)| *number == local.0 && reach.seq <= through.seq))
+        Ok(self.stored.iter().any(|(number, reach)| *number == local.0 && reach.seq <= through.seq))
     }
 
     /// Every found record has the subject `a.x`.
@@ -254,7 +254,7 @@ fn related_log_contributes_its_watermark_and_destination_sequence() {
     node.known.extend([new.clone(), elsewhere]);
     node.commit(&new, &[(0, 20)]);
     // The old log wrote the record at 20, whose source position is beyond the new log's checkpoint.
-    node.held = vec![(20, at(40))];
+    node.stored = vec![(20, at(40))];
     let resumed = node.load(&new, false);
     assert_eq!(resumed.cursor, cursor(0, 20));
     assert_eq!(resumed.watermarks, [Watermark { filter: Filter::parse("a.>").unwrap(), through: at(40) }]);
@@ -288,7 +288,7 @@ fn records_from_an_earlier_filter_are_skipped_and_kept() {
     assert!(resumed.found.fixed);
     // The watermark applies until the current subscription catches up.
     node.commit(&log, &[(3, 25)]);
-    let mut node = Node { held: vec![(20, at(0)), (25, at(0))], ..node };
+    let mut node = Node { stored: vec![(20, at(0)), (25, at(0))], ..node };
     let resumed = node.load_with_earlier(&narrow, &log, false);
     assert_eq!((resumed.cursor, resumed.watermarks.len()), (cursor(3, 25), 1));
     assert_eq!(resumed.found.since(at(0)).next(), Some((at(43), LocalSeq(21))), "scans from the earlier checkpoint");
@@ -308,7 +308,7 @@ fn wider_filter_keeps_its_last_checkpoint() {
     assert_eq!(kept, [cursor(4, 20)]);
     // The wider filter resumes and scans from its own checkpoint, and skips what the narrower one replicated.
     let narrow = earlier("a.x", false, &log, &[(9, 50)]);
-    let back = Node { held: vec![(20, at(0)), (50, at(0))], ..wide.copies };
+    let back = Node { stored: vec![(20, at(0)), (50, at(0))], ..wide.copies };
     back.scans.borrow_mut().push(vec![41, 91]);
     let resumed = back.load_with_earlier(&[narrow], &log, false);
     assert_eq!(

@@ -6,7 +6,7 @@ use crate::subscriber::dedup::io::Rival;
 use crate::subscriber::dedup::{DedupError, GuardState, Recheck};
 
 #[test]
-fn an_operation_that_was_signed_after_the_comparison_is_compared_if_it_can_have_twins() {
+fn an_operation_that_was_signed_after_the_comparison_is_compared_if_it_can_have_existing_copies() {
     let mut site = Site::new(Log::new(1, 1..=2));
     site.log.state.pending = Some(4);
     site.restore(1..=4);

@@ -34,7 +34,7 @@ use crate::subscriber::dedup::io::{
     StreamState,
 };
 use crate::subscriber::dedup::listing::{Next, announced};
-use crate::subscriber::dedup::{DedupError, DedupGuard, Recheck, Scopes, Target, TwinsEnd, compare, other_logs};
+use crate::subscriber::dedup::{CopiesEnd, DedupError, DedupGuard, Recheck, Scopes, Target, compare, other_logs};
 use crate::subscriber::readers::{MessageReader, OperationReader, ReadOperation, StoredMessage};
 use crate::subscriber::resume::ResumePoint;
 
@@ -160,7 +160,7 @@ pub struct Site {
     pub replica: Option<PublicKey>,
     pub subscribed_at: u64,
     pub uncompared_until: Cell<Option<u64>>,
-    pub twins_end: Cell<Option<TwinsEnd>>,
+    pub copies_end: Cell<Option<CopiesEnd>>,
     pub presumed: Cell<Option<Skipped>>,
     pub is_marked: Cell<bool>,
     pub scans: Cell<usize>,
@@ -189,7 +189,7 @@ impl Site {
             replica: None,
             subscribed_at: 0,
             uncompared_until: Cell::default(),
-            twins_end: Cell::default(),
+            copies_end: Cell::default(),
             presumed: Cell::default(),
             is_marked: Cell::default(),
             scans: Cell::default(),
@@ -365,12 +365,12 @@ impl State for Site {
         Ok(())
     }
 
-    fn twins_end(&self) -> Option<TwinsEnd> {
-        self.twins_end.get()
+    fn copies_end(&self) -> Option<CopiesEnd> {
+        self.copies_end.get()
     }
 
-    async fn set_twins_end(&self, end: Option<TwinsEnd>) -> Result<(), DedupError> {
-        self.twins_end.set(end);
+    async fn set_copies_end(&self, end: Option<CopiesEnd>) -> Result<(), DedupError> {
+        self.copies_end.set(end);
         Ok(())
     }
 

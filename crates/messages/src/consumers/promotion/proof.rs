@@ -149,5 +149,5 @@ pub async fn find_backlog(
     // Count from the start that the backward scan has found, without an upper bound on the source sequence.
     let mut scan = BacklogScan::new(start.filters, start.floor, start.next, u64::MAX);
     Box::pin(scanner.advance(vec![&mut scan], deadline.saturating_duration_since(Instant::now()))).await?;
-    Ok((backward.is_done && scan.is_complete()).then_some((start.next, scan.held)))
+    Ok((backward.is_done && scan.is_complete()).then_some((start.next, scan.stored)))
 }

@@ -15,7 +15,7 @@ use rhio_core::subject::Filter;
 use rhio_core::wire::{LogState, Watermark};
 use rhio_messages_proto::subscriber::applier::{Cursor, EarlyRecords, FoundRecords};
 use rhio_messages_proto::subscriber::dedup::other_logs::OtherLog;
-use rhio_messages_proto::subscriber::dedup::{Scopes, StoredScope, TwinsEnd};
+use rhio_messages_proto::subscriber::dedup::{CopiesEnd, Scopes, StoredScope};
 use rhio_messages_proto::subscriber::resume;
 use rhio_messages_proto::subscriber::resume::{Committed, Copies, EarlierSubscription, LocalStream, ResumePoint};
 use rhio_nats::sink::{PolledState, Presence, Sink, SinkError};
@@ -47,7 +47,7 @@ pub struct Recovery<'a> {
     /// Another node's checkpoint, which is read in place of those under `id` and never changed.
     pub inherited: Option<&'a OtherLog<LogSubject>>,
     /// The destination has lost these.
-    pub lost_twins: Option<TwinsEnd>,
+    pub lost_copies: Option<CopiesEnd>,
     pub descriptor: &'a LogDescriptor,
     pub sink: &'a Sink,
     pub destination: DestinationIdentity,
@@ -176,7 +176,9 @@ impl LocalStream for Recovery<'_> {
         through: Position,
         committed: u64,
     ) -> Result<bool, ApplyError> {
-        if log.same_origin(self.descriptor) && self.lost_twins.is_some_and(|twins| twins.supports(local)) {
+        if log.same_origin(self.descriptor)
+            && self.lost_copies.is_some_and(|existing_copies| existing_copies.supports(local))
+        {
             return Ok(false);
         }
         // Sequence 0 means that nothing was written. Such a commit may rely on messages that came from a backup, so it

@@ -86,7 +86,7 @@ pub(super) async fn recover(
         scopes,
         predecessors: &predecessors,
         inherited: None,
-        lost_twins: Box::pin(dedup::lost_twins(&io)).await?,
+        lost_copies: Box::pin(dedup::lost_copies(&io)).await?,
         descriptor,
         sink,
         destination,
@@ -180,12 +180,12 @@ async fn find_stored(
     point.watermarks.extend(peaks::watermarks(recovery).await?);
     // No session notices a power cut between two logs. The messages that it took from the earlier one must come first.
     if point.cursor.through.time < *earlier_logs_end
-        && point.watermarks.iter().all(|floor| floor.through.time < *earlier_logs_end)
+        && point.watermarks.iter().all(|watermark| watermark.through.time < *earlier_logs_end)
     {
         return Err(ApplyError::DestinationChanged);
     }
     // Other origins: a backup or mirror, the author's earlier key, or a failback.
-    let comparing = Box::pin(dedup::compare(target, recovery.predecessors, &mut point, recheck, recovery.lost_twins));
+    let comparing = Box::pin(dedup::compare(target, recovery.predecessors, &mut point, recheck, recovery.lost_copies));
     let guard = opening.halt.run_until_cancelled(comparing).await.ok_or(ApplyError::Halted)??;
     Ok((point, transformed, guard))
 }

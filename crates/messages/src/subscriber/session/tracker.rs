@@ -43,7 +43,7 @@ impl ReceiptTracker {
         start: Option<Position>,
         inherited: Ranges,
     ) -> Self {
-        let watermarks = watermarks.iter().map(|floor| floor.through).collect();
+        let watermarks = watermarks.iter().map(|watermark| watermark.through).collect();
         Self { created, watermarks, start, inherited, head: cursor.head, ..Self::default() }
     }
 
@@ -57,7 +57,7 @@ impl ReceiptTracker {
         let mut needs_audit = write.late > 0;
         let mut stored = stored.iter().filter(|seq| superseded.binary_search(seq).is_err()).peekable();
         let records = operation.records().iter().map(|record| {
-            let is_below = |floor: &Position| precedes(record.position, *floor);
+            let is_below = |watermark: &Position| precedes(record.position, *watermark);
             let is_skipped = self.watermarks.iter().any(is_below);
             // A later log may reuse an inherited sequence for a message that no watermark covers.
             let is_inherited = is_skipped && self.inherited.contains(record.position.seq.0);

@@ -154,7 +154,7 @@ impl Removal {
         for (index, entry) in write.operation.records().iter().enumerate() {
             if received.next_if_eq(&index).is_none()
                 && let Some(parts) = markers.find(&entry.digest)
-                && !of_primaries.iter().any(|floor| floor.filter.matches(&parts.subject))
+                && !of_primaries.iter().any(|watermark| watermark.filter.matches(&parts.subject))
             {
                 self.gaps.recovered.push(Outgoing { index, position: entry.position, parts });
                 self.gaps.unsent = self.gaps.unsent.saturating_sub(1);

@@ -117,11 +117,11 @@ impl Prober {
             None => self.operation_of(position).await?,
         };
         let filter = Filter::parse(std::str::from_utf8(&self.subjects.to_source(subject.as_bytes())?).ok()?).ok()?;
-        // `watermarks` keeps the earlier chunks from being sent too. `held: None` skips the check for a diverged log.
+        // `watermarks` keeps the earlier chunks from being sent too. `previous: None` skips the check for a diverged log.
         let through = position.just_before();
         let want = Want::Messages { watermarks: vec![Watermark { filter: filter.clone(), through }], filter };
         let (mut writer, mut reader) = stream::open(&connection).await.ok()?;
-        writer.send(&Frame::Pull(Pull { log: self.log, next, held: None, want })).await.ok()?;
+        writer.send(&Frame::Pull(Pull { log: self.log, next, previous: None, want })).await.ok()?;
         match reader.next().await.ok()?? {
             Frame::Pruned { first } => Some(first > next),
             Frame::Batch(batch) => {

@@ -247,7 +247,7 @@ impl LoopGuard {
     /// The overlap with a second stream that has the destination's name and domain.
     fn twin(&self, destination: &Destination, subject: &[u8], position: Position) -> Overlap {
         let has_source_name = self.source.as_ref().is_some_and(|source| source.stream == destination.name());
-        let kind = OverlapKind::Twin { has_source_name };
+        let kind = OverlapKind::SameName { has_source_name };
         Overlap { other: destination.id.clone(), subject: subject.to_vec(), position, kind }
     }
 }

@@ -244,8 +244,8 @@ impl Transfer {
             claims::forget_release(&destination.cx, &destination.subscription, &put.key).await?;
         }
         // Cache the hash, so that a later check for an application's overwrite need not read the
-        // object. For an object that is written from memory (up to `held` bytes), the ETag alone shows an overwrite.
-        if put.size > bucket.limits().held {
+        // object. For an object that is written from memory (up to `max_buffered` bytes), the ETag alone shows an overwrite.
+        if put.size > bucket.limits().max_buffered {
             destination.hashes.insert_match(&put.key, &etag, &put.hash);
         }
         // If this node also publishes the destination bucket, it must not publish the replicated object as its own.

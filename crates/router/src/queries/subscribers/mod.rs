@@ -12,7 +12,7 @@ pub use offsets::Offsets;
 use rhio_api::model::{Delivery, Subscriber, SubscriberState};
 use rhio_api::times::rfc3339;
 use rhio_core::id::{LogId, PublicKey};
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::receipts::format::Receipt;
 use rhio_messages::publication::Publication;
 use rhio_messages::publication::live_log::LiveLog;
@@ -50,7 +50,7 @@ impl Router {
 struct Published {
     id: String,
     name: String,
-    allowed: Readers,
+    allowed: AllowedPeers,
     reading: BTreeMap<PublicKey, Reader>,
     source: Source,
     bucket: Option<String>,
@@ -154,8 +154,8 @@ impl<'a> Snapshot<'a> {
             receipts.entry(receipt.signer()).or_default().push(receipt);
         }
         let peers = match allowed {
-            Readers::Listed(listed) => listed,
-            Readers::Anyone => &self.signed_at.keys().chain(reading.keys()).copied().collect::<BTreeSet<_>>(),
+            AllowedPeers::Listed(listed) => listed,
+            AllowedPeers::Anyone => &self.signed_at.keys().chain(reading.keys()).copied().collect::<BTreeSet<_>>(),
         };
         let mut locate = |log, target| {
             let recent = match (live, target) {
@@ -189,8 +189,8 @@ impl<'a> Snapshot<'a> {
         let backlogs = publication.backlogs();
         let reading: BTreeSet<_> = publication.access_list.list().iter().map(|reader| reader.peer).collect();
         let peers = match publication.access_list.allowed() {
-            Readers::Listed(listed) => listed,
-            Readers::Anyone => backlogs.keys().copied().collect(),
+            AllowedPeers::Listed(listed) => listed,
+            AllowedPeers::Anyone => backlogs.keys().copied().collect(),
         };
         let mut delivery = Delivery { subscribers: 0, state: SubscriberState::NotReading, lag: None };
         for peer in peers.iter().filter(|peer| **peer != self.cx.replication.me) {

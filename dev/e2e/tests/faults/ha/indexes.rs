@@ -5,14 +5,14 @@ use std::time::SystemTime;
 
 use common::SOON;
 use common::buckets::{Kind, delete, get, keys, pair_of, put, sync, wait_for_object, wait_until_gone};
-use common::ha::{FAILOVER, Fault, Replica, site, sites};
+use common::ha::{FAILOVER, Fault, Instance, site, sites};
 use serde_json::{Value, json};
 use testkit::{LogEvent, PublishBucket, eventually};
 
 const PAUSE: &str = "RHIO_TEST_FOLLOWER_PAUSE_MILLIS";
 const OPERATOR_PROBE: &str = "/livez?require=indexes";
 
-async fn indexes(replica: &Replica) -> Value {
+async fn indexes(replica: &Instance) -> Value {
     replica.get("/api/v1/status").await.json()["ha"]["indexes"].take()
 }
 
@@ -20,22 +20,22 @@ fn all_current(count: u64) -> Value {
     json!({ "current": count, "building": 0, "failed": 0, "error": null, "code": null })
 }
 
-fn rebuilds(replica: &Replica) -> usize {
+fn rebuilds(replica: &Instance) -> usize {
     replica.logs_since_start().iter().filter(|line| line.code() == "index_rebuilding").count()
 }
 
-fn index_dir(replica: &Replica) -> PathBuf {
+fn index_dir(replica: &Instance) -> PathBuf {
     replica.folder().join("blobs").join(common::INDEX_DIR)
 }
 
 /// When each saved index was last written.
-fn saved_at(replica: &Replica) -> Vec<SystemTime> {
+fn saved_at(replica: &Instance) -> Vec<SystemTime> {
     let list = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let saved = list(index_dir(replica)).flat_map(list).filter(|path| path.extension().is_some_and(|it| it == "redb"));
     saved.filter_map(|path| path.metadata().ok()?.modified().ok()).collect()
 }
 
-async fn start_until_ready(replica: &mut Replica) {
+async fn start_until_ready(replica: &mut Instance) {
     replica.start().await;
     eventually!(SOON, "readiness", replica.get("/readyz").await.status == 200);
 }

@@ -11,7 +11,7 @@ use p2panda_core::SigningKey;
 use rhio_core::id::{OpSeq, PublicKey};
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::SourceRecord;
-use rhio_core::peers::access::Readers;
+use rhio_core::peers::access::AllowedPeers;
 use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, SignedGrant};
 use rhio_core::wire::{Absent, CloseCode, Frame, encode_batch};
 use rhio_net::connection::Connection;
@@ -213,7 +213,7 @@ async fn a_replica_with_an_expired_grant_is_not_used() {
 #[tokio::test]
 async fn a_replica_is_not_used_by_a_node_that_the_grant_excludes() {
     let somebody = PublicKey::from(SigningKey::generate().verifying_key());
-    let others = Admission::of(&Readers::Listed([somebody].into()), [7; 16]);
+    let others = Admission::of(&AllowedPeers::Listed([somebody].into()), [7; 16]);
     Scene::new().await.takes_nothing(|grant| grant.admission = others).await;
 }
 

@@ -369,7 +369,7 @@ async fn a_subscriber_waits_until_its_author_has_queried_all_others() {
     let asking = async {
         wait_for_records(&b, "S", 1).await;
         let (mut writer, mut reader) = stream::open(&connection).await.expect("a stream");
-        let pull = Pull { log: id, next: OpSeq(0), held: None, want: Want::Settle };
+        let pull = Pull { log: id, next: OpSeq(0), previous: None, want: Want::Settle };
         writer.send(&Frame::Pull(pull)).await.expect("it is sent");
         assert!(matches!(reader.next().await, Ok(Some(Frame::Batch(_)))), "it gives back what it has");
         assert!(matches!(reader.next().await, Ok(Some(Frame::End))));

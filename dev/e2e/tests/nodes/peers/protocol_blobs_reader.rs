@@ -276,8 +276,8 @@ async fn a_claim_to_a_longer_or_different_catalog_needs_proof() {
     let before = known(&connection).await;
     // Past the end; at the end with another hash; in the middle without one.
     let some = Some(OpHash::from_bytes([7; 32]));
-    for (next, held) in [(1000, some), (1, some), (u64::MAX, None)] {
-        let pull = Pull { log: before.id(), next: OpSeq(next), held, want: Want::Bucket };
+    for (next, previous) in [(1000, some), (1, some), (u64::MAX, None)] {
+        let pull = Pull { log: before.id(), next: OpSeq(next), previous, want: Want::Bucket };
         let (_writer, mut reader) = ask_for(&connection, Frame::Pull(pull)).await;
         let mut answer = loop {
             let (writer, _reader, frame) = next_request(&connection).await.expect("a request");

@@ -161,7 +161,7 @@ async fn an_unknown_log_is_not_served() {
     let filter = Filter::parse("s.>").expect("a filter");
     let log = LogId::from_bytes([3; 32]);
     let want = Want::Messages { filter, watermarks: Vec::new() };
-    let pull = Pull { log, next: OpSeq(0), held: None, want };
+    let pull = Pull { log, next: OpSeq(0), previous: None, want };
     writer.send(&Frame::Pull(pull)).await.expect("it is sent");
     let answer = reader.next().await;
     assert!(matches!(answer, Err(stream::StreamError::Closed(CloseCode::Unavailable))), "{answer:?}");
@@ -176,7 +176,7 @@ async fn a_claim_to_a_longer_log_is_checked_and_harmless() {
     let (_watch_writer, _watch_reader, logs) = watch(&connection, "s.>").await;
     let (mut writer, mut reader) = stream::open(&connection).await.expect("a stream");
     let Frame::Pull(mut claim) = pull(&logs[0]) else { panic!("a pull") };
-    (claim.next, claim.held) = (OpSeq(1000), Some(OpHash::from_bytes([7; 32])));
+    (claim.next, claim.previous) = (OpSeq(1000), Some(OpHash::from_bytes([7; 32])));
     writer.send(&Frame::Pull(claim)).await.expect("it is sent");
     // The author requests the operations that it may have lost, and gets garbage.
     let asked = tokio::time::timeout(SOON, async {
@@ -208,7 +208,7 @@ async fn repeated_unproven_claims_block_no_subscriber() {
     for count in 2..7 {
         for next in [1, 1_000_000_000] {
             let Frame::Pull(claim) = pull(&logs[0]) else { panic!("a pull") };
-            let claim = Pull { next: OpSeq(next), held: Some(OpHash::from_bytes([7; 32])), ..claim };
+            let claim = Pull { next: OpSeq(next), previous: Some(OpHash::from_bytes([7; 32])), ..claim };
             let (mut writer, reader) = stream::open(&connection).await.expect("a stream");
             writer.send(&Frame::Pull(claim)).await.expect("it is sent");
             open.push((writer, reader));

@@ -45,13 +45,13 @@ async fn pair(source: Kind, destination: Kind) -> (Cluster, Cluster, Bucket, Buc
 
 async fn objects_arrive_with_all_attributes(source: Kind, destination: Kind) {
     let (mut a, mut b, out, inbox) = pair(source, destination).await;
-    let labels = [
+    let metadata = [
         ("content-type", "text/csv; charset=utf-8"),
         ("cache-control", "max-age=60, private"),
         ("content-disposition", "attachment; filename=\"a b.csv\""),
         ("x-amz-meta-colour", "red"),
     ];
-    let tagged = [&labels[..], &[("x-amz-tagging", "site=edge%207&kind=a")]].concat();
+    let tagged = [&metadata[..], &[("x-amz-tagging", "site=edge%207&kind=a")]].concat();
     // The author reads the second one in ranges.
     let (large, huge) = (content(1, (17 << 20) + 5), content(2, 65 << 20));
     out.put_with("folder/small", "small", &tagged).await;
@@ -64,7 +64,7 @@ async fn objects_arrive_with_all_attributes(source: Kind, destination: Kind) {
     }
     for key in ["folder/small", "large", "huge"] {
         let (headers, _) = inbox.head(key).await.expect("it is there");
-        assert!(labels.iter().all(|(name, value)| headers[*name] == *value), "{key}: {headers:?}");
+        assert!(metadata.iter().all(|(name, value)| headers[*name] == *value), "{key}: {headers:?}");
         assert_eq!(inbox.tags(key).await, out.tags(key).await, "{key}");
         assert_eq!(inbox.tags(key).await.len(), 2, "{key}");
     }

@@ -74,7 +74,7 @@ async fn next(reader: &mut FrameReader) -> Option<Frame> {
 }
 
 async fn pull(connection: &Connection, log: LogId) -> (FrameWriter, FrameReader) {
-    send(connection, Frame::Pull(Pull { log, next: OpSeq(0), held: None, want: Want::Bucket })).await
+    send(connection, Frame::Pull(Pull { log, next: OpSeq(0), previous: None, want: Want::Bucket })).await
 }
 
 async fn log_state(connection: &Connection) -> LogState {

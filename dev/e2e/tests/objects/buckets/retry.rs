@@ -11,7 +11,7 @@ use common::{SOON, finish, start, waits_with};
 use futures_util::future::join_all;
 use futures_util::{FutureExt as _, TryStreamExt as _};
 use rhio_blobs::bucket::s3::{S3Bucket, S3Config, S3Credentials, S3Login, S3Server};
-use rhio_blobs::bucket::{Bucket as _, BucketError, Condition, Content, Labels};
+use rhio_blobs::bucket::{Bucket as _, BucketError, Condition, Content, ObjectMetadata};
 use rhio_core::object::ObjectKey;
 use rustls::pki_types::PrivateKeyDer;
 use testkit::{LogEvent, ObjectServer};
@@ -151,7 +151,7 @@ async fn a_write_whose_response_is_lost_is_no_conflict() {
     let s3 = proxied(SOON).await;
     s3.proxy.set(once(is_put_of("k"), Fate::Mute));
     let write = async || {
-        s3.bucket.put(&key("k"), Content::from_bytes("v".into()), &Labels::default(), &Condition::Absent).await
+        s3.bucket.put(&key("k"), Content::from_bytes("v".into()), &ObjectMetadata::default(), &Condition::Absent).await
     };
     let lost = write().await;
     assert!(
@@ -199,16 +199,16 @@ async fn throttling_limits_the_requests_in_flight() {
 async fn a_copy_and_a_completion_may_outlast_the_stall_timeout() {
     let stall = Duration::from_secs(2);
     let s3 = proxied(stall).await;
-    let (labels, source, copy) = (Labels::default(), key("k"), key("copy"));
+    let (metadata, source, copy) = (ObjectMetadata::default(), key("k"), key("copy"));
     let value = || Content::from_bytes("v".into());
-    let etag = s3.bucket.put(&source, value(), &labels, &Condition::None).await.expect("it is stored").what;
-    let upload = s3.bucket.begin(&key("parts"), &labels).await.expect("it begins");
+    let etag = s3.bucket.put(&source, value(), &metadata, &Condition::None).await.expect("it is stored").what;
+    let upload = s3.bucket.begin(&key("parts"), &metadata).await.expect("it begins");
     let parts = [s3.bucket.put_part(&upload, 1, 0, value()).await.expect("it is stored").what];
     s3.proxy.set(move |asked| match asked.is_copy() || asked.is_completion() {
         true => Fate::Delay(stall + stall / 2),
         false => Fate::Pass,
     });
-    let copying = s3.bucket.copy((&source, &etag), &copy, &labels, &Condition::None);
+    let copying = s3.bucket.copy((&source, &etag), &copy, &metadata, &Condition::None);
     tokio::try_join!(copying, s3.bucket.complete(&upload, &parts, &Condition::None)).expect("both finish");
 }
 

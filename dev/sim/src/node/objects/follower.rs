@@ -16,9 +16,9 @@ use rhio_objects_proto::subscriber::transfer_plan::{Outcome, PriorState, Task, T
 use super::BUCKET;
 use super::commits::{CatalogCommit, Unappended};
 use super::fetcher::Fetcher;
-use super::held::{Copied, Unread, recover, rule};
 use super::index::{IndexAccess, SaveTimer};
 use super::journal::Journal;
+use super::replica::{Copied, Unread, recover, rule};
 use crate::base::{MS, NodeId, SECOND};
 use crate::broken::Broken;
 use crate::bucket::client::Failed;
@@ -108,12 +108,12 @@ async fn session(
     let (key, broken) = cx.with(|w| (w.public_key(author), w.config.broken));
     let parallel = cx.with(|w| w.config.buckets.as_ref().map_or(1, |buckets| buckets.parallel));
     let journal = Rc::new(Journal::open(cx, author));
-    let held = recover(cx, &copied(cx, nats, key, volume), kept).await?;
+    let replica = recover(cx, &copied(cx, nats, key, volume), kept).await?;
     let provider = cx.with(|w| w.config.catalog_provider(cx.node, author));
     let conn = match Connection::dial(cx, provider).await {
         Ok(conn) => conn,
         Err(closed) => {
-            *kept = Some(held);
+            *kept = Some(replica);
             return Err(closed.into());
         }
     };
@@ -127,7 +127,7 @@ async fn session(
         volume,
         saves: SaveTimer::new(cx),
         fetcher,
-        held,
+        replica,
         pulled: None,
         storing: None,
         noting: None,
@@ -138,7 +138,7 @@ async fn session(
     };
     let result = run.follow(&conn).await;
     conn.close();
-    *kept = Some(run.held);
+    *kept = Some(run.replica);
     result
 }
 
@@ -157,7 +157,7 @@ struct FollowRun {
     volume: bool,
     saves: SaveTimer,
     fetcher: Fetcher,
-    held: CatalogReplica<u64>,
+    replica: CatalogReplica<u64>,
     pulled: Option<Wire>,
     storing: Option<Job<Result<u64, Unappended>>>,
     noting: Option<Ticket>,
@@ -184,7 +184,7 @@ impl FollowRun {
             if self.fetcher.journal.is_fenced() {
                 return Err(End::Fenced);
             }
-            if self.cx.with(|w| w.forgetful.remove(&self.cx.node)) && self.held.copy().is_some() {
+            if self.cx.with(|w| w.forgetful.remove(&self.cx.node)) && self.replica.copy().is_some() {
                 return Err(End::Nats);
             }
             if self.cx.now() >= tick {
@@ -205,7 +205,7 @@ impl FollowRun {
                 self.on_logs(conn, logs).await?;
                 moved = true;
             }
-            while !self.held.is_full()
+            while !self.replica.is_full()
                 && let Some(wire) = &self.pulled
                 && let Some(frame) = wire.receive()?
             {
@@ -213,7 +213,7 @@ impl FollowRun {
                 self.receive(batch.operation);
                 moved = true;
             }
-            self.held.plan.trim();
+            self.replica.plan.trim();
             self.check_index()?;
             if !moved {
                 self.cx.changed().await;
@@ -227,21 +227,21 @@ impl FollowRun {
 
     /// Fails once the index has. Nothing that was computed since may leave the process.
     fn check_index(&self) -> Result<(), End> {
-        let is_failed = self.held.plan.failure().is_some() && self.broken != Some(Broken::IgnoreIndexFailure);
+        let is_failed = self.replica.plan.failure().is_some() && self.broken != Some(Broken::IgnoreIndexFailure);
         if is_failed { Err(End::Index) } else { Ok(()) }
     }
 
     fn save(&mut self) {
-        if self.saves.take_due() && self.held.save() {
-            self.cx.note(|| format!("the follower saves its index at {:?}", self.held.plan.progress()));
+        if self.saves.take_due() && self.replica.save() {
+            self.cx.note(|| format!("the follower saves its index at {:?}", self.replica.plan.progress()));
         }
     }
 
     /// The provider says how far the log is; the first time also which one it is.
     async fn on_logs(&mut self, conn: &Connection, logs: Vec<LogState>) -> Result<(), End> {
-        let before = self.held.copy().map(|copy| copy.log());
+        let before = self.replica.copy().map(|copy| copy.log());
         let copies = copied(&self.cx, &self.nats, self.author, self.volume);
-        match self.held.on_log_state(&copies, logs.into_iter().next(), self.fetcher.is_held()).await? {
+        match self.replica.on_log_state(&copies, logs.into_iter().next(), self.fetcher.is_held()).await? {
             CatalogAction::Nothing => return Ok(()),
             CatalogAction::More => {}
             CatalogAction::Anew => return Err(End::Unavailable),
@@ -251,7 +251,7 @@ impl FollowRun {
                 return Err(End::Unavailable);
             }
         }
-        let Some(copy) = self.held.copy() else { return Ok(()) };
+        let Some(copy) = self.replica.copy() else { return Ok(()) };
         if self.pulled.is_none() {
             let wire = conn.open();
             wire.send(&Frame::Pull(copy.pull()));
@@ -263,7 +263,7 @@ impl FollowRun {
         if before != Some(copy.log()) {
             self.cx.note(|| format!("a new epoch of the catalog: {:?}", copy.log()));
             if self.broken == Some(Broken::SkipSucceed) {
-                self.held.plan = TransferPlan::new(rule(&self.cx));
+                self.replica.plan = TransferPlan::new(rule(&self.cx));
             }
         }
         Ok(())
@@ -271,19 +271,19 @@ impl FollowRun {
 
     /// Pulls its own epoch, as the daemon does to look for a fork. That shows the author that it has an older one.
     async fn present_epoch(&self, conn: &Connection) {
-        let Some((copy, head)) = self.held.copy().zip(self.held.stored_head()) else { return };
+        let Some((copy, head)) = self.replica.copy().zip(self.replica.stored_head()) else { return };
         let wire = conn.open();
-        wire.send(&Frame::Pull(Pull { next: head.seq, held: None, ..copy.pull() }));
+        wire.send(&Frame::Pull(Pull { next: head.seq, previous: None, ..copy.pull() }));
         let _ = wire.next(self.cx.now() + SILENCE).await;
     }
 
     fn receive(&mut self, raw: Bytes) {
         let accepted =
-            Operation::verify(raw).and_then(|operation| self.held.receive(operation.clone()).map(|()| operation));
+            Operation::verify(raw).and_then(|operation| self.replica.receive(operation.clone()).map(|()| operation));
         match accepted {
             Ok(operation) => {
                 if self.broken == Some(Broken::ActBeforeStored) {
-                    self.held.plan.receive(operation.before().items, operation.entries(), self.now_ms());
+                    self.replica.plan.receive(operation.before().items, operation.entries(), self.now_ms());
                 }
                 if self.broken == Some(Broken::AcknowledgeBeforeCommit) {
                     self.acknowledge(operation.head());
@@ -301,8 +301,8 @@ impl FollowRun {
     /// Appends what waits to the copy.
     fn store(&mut self) {
         if self.storing.is_none()
-            && let Some(Append { log, commit, expected }) = self.held.store()
-            && let Some(copy) = self.held.copy()
+            && let Some(Append { log, commit, expected }) = self.replica.store()
+            && let Some(copy) = self.replica.copy()
         {
             let (nats, subject) = (self.nats.clone(), catalog_copy_subject(self.author, log));
             let commit = CatalogCommit { nats, log: copy.descriptor.clone(), subject, commit, broken: self.broken };
@@ -320,21 +320,21 @@ impl FollowRun {
         let Some(answer) = ended(&mut self.storing) else { return Ok(false) };
         let seq = answer?;
         let now = self.now_ms();
-        let stored = self.held.stored(seq, now);
+        let stored = self.replica.stored(seq, now);
         if let Some(last) = stored.last() {
             self.acknowledge(last.head());
         }
-        let plan = &self.held.plan;
+        let plan = &self.replica.plan;
         let unwanted = self.in_flight.iter().filter(|(key, flight)| !plan.is_current(key, flight.task.entry()));
         for (key, entry) in unwanted.map(|(key, flight)| (key.clone(), flight.task.entry())).collect::<Vec<_>>() {
             self.in_flight.remove(&key);
-            self.held.plan.fail(&key, entry, now);
+            self.replica.plan.fail(&key, entry, now);
         }
         Ok(true)
     }
 
     fn acknowledge(&self, head: Head) {
-        let (Some(wire), Some(log)) = (&self.pulled, self.held.copy().map(|copy| copy.log())) else { return };
+        let (Some(wire), Some(log)) = (&self.pulled, self.replica.copy().map(|copy| copy.log())) else { return };
         let node = self.cx.node;
         self.cx.with(|w| w.history.acknowledged(node, log, head, w.now, &w.sites));
         wire.send(&Frame::Applied(head));
@@ -343,8 +343,8 @@ impl FollowRun {
     /// Notes which entries are settled.
     fn note(&mut self) {
         if self.noting.is_none()
-            && let Some(log) = self.held.copy().map(|copy| copy.log())
-            && let Some((note, settled)) = self.held.begin_checkpoint()
+            && let Some(log) = self.replica.copy().map(|copy| copy.log())
+            && let Some((note, settled)) = self.replica.begin_checkpoint()
         {
             let progress = Progress::decode(settled.clone()).expect("a checkpoint of ours");
             self.cx.with(|w| w.objects.check(|catalogs| catalogs.check_checkpoint(self.cx.node, log, &progress)));
@@ -357,14 +357,14 @@ impl FollowRun {
         let Some(answer) = self.noting.and_then(|ticket| self.nats.poll(ticket)) else { return Ok(false) };
         self.noting = None;
         let Response::Stored(seq) = answer? else { return Err(End::StandBack) };
-        self.held.end_checkpoint(seq);
+        self.replica.end_checkpoint(seq);
         self.give_up().await?;
         Ok(true)
     }
 
     /// Drops older epochs that are of no use any more.
     async fn give_up(&mut self) -> Result<(), End> {
-        for old in self.held.retire_old_epochs(|_| false) {
+        for old in self.replica.retire_old_epochs(|_| false) {
             let log = old.id();
             let subjects = [catalog_copy_subject(self.author, log), settled_subject(log)];
             for subject in subjects.into_iter().chain([descriptor_subject(self.author, log)]) {
@@ -377,22 +377,22 @@ impl FollowRun {
     /// Lets as much be done at once as may be.
     fn fill(&mut self) -> Result<(), End> {
         while self.in_flight.len() < self.parallel {
-            let Some(task) = self.held.plan.next(self.now_ms()) else { break };
+            let Some(task) = self.replica.plan.next(self.now_ms()) else { break };
             let here = match &task {
-                Task::Store { put, .. } => self.held.plan.find(&put.hash).cloned(),
+                Task::Store { put, .. } => self.replica.plan.find(&put.hash).cloned(),
                 Task::Remove { .. } => None,
             };
-            let is_omitted = self.held.plan.is_omitted(task.key());
+            let is_omitted = self.replica.plan.is_omitted(task.key());
             self.check_index()?;
-            if let Some(log) = self.held.copy().map(|copy| copy.log()) {
-                let received = self.held.plan.received();
+            if let Some(log) = self.replica.copy().map(|copy| copy.log()) {
+                let received = self.replica.plan.received();
                 self.cx.with(|w| w.objects.check(|catalogs| catalogs.check_task(self.cx.node, log, received, &task)));
             }
             if self.broken == Some(Broken::SettleEarly) {
-                self.held.settle(&task, Outcome::Done, self.now_ms());
+                self.replica.settle(&task, Outcome::Done, self.now_ms());
             }
             if self.broken == Some(Broken::SkipAgain) && matches!(task, Task::Store { before: PriorState::Same, .. }) {
-                self.held.settle(&task, Outcome::Done, self.now_ms());
+                self.replica.settle(&task, Outcome::Done, self.now_ms());
                 continue;
             }
             let (fetcher, todo) = (self.fetcher.clone(), task.clone());
@@ -405,7 +405,7 @@ impl FollowRun {
             self.in_flight.insert(task.key().clone(), Flight { task, job: Some(job) });
         }
         let now = self.cx.now();
-        if let Some(due) = self.held.plan.next_due() {
+        if let Some(due) = self.replica.plan.next_due() {
             let due = (due * MS).clamp(now + MS, now + TICK);
             if self.alarm <= now || due < self.alarm {
                 self.alarm = due;
@@ -427,8 +427,8 @@ impl FollowRun {
             self.in_flight.remove(&key);
             self.cx.note(|| format!("task {} for {key} ends: {outcome:?}", task.entry()));
             match outcome {
-                Ok(outcome) => self.held.settle(&task, outcome, now),
-                Err(_) => self.held.plan.fail(&key, task.entry(), now),
+                Ok(outcome) => self.replica.settle(&task, outcome, now),
+                Err(_) => self.replica.plan.fail(&key, task.entry(), now),
             }
             self.moved = self.cx.now();
         }
@@ -438,11 +438,11 @@ impl FollowRun {
     fn check(&mut self) -> Result<(), End> {
         let now = self.cx.now();
         // Stands in for the operator who confirms held deletes.
-        self.holding = self.held.plan.deletes_held().map(|_| self.holding.unwrap_or(now));
+        self.holding = self.replica.plan.deletes_held().map(|_| self.holding.unwrap_or(now));
         if self.holding.is_some_and(|since| now > since + CONFIRM) {
-            self.held.plan.confirm_deletes();
+            self.replica.plan.confirm_deletes();
         }
-        if self.held.listed().is_some() && !self.held.lacks_operations() {
+        if self.replica.listed().is_some() && !self.replica.lacks_operations() {
             self.moved = now;
         } else if now > self.moved + SILENCE {
             return Err(End::Stalled);

@@ -95,7 +95,7 @@ async fn stream(cx: Cx, conn: Connection, wire: Wire, shared: Rc<RefCell<Shared>
     match wire.receive() {
         Ok(Some(Frame::Watch(_))) => watch(&cx, &conn, &wire, &shared).await,
         Ok(Some(Frame::Pull(pull))) => {
-            if pull.held.is_none() {
+            if pull.previous.is_none() {
                 check_epoch(&cx, conn.peer, &shared, pull.log).await;
             }
             let code = serve(&cx, &wire, &shared, pull).await.err().unwrap_or(CloseCode::Unavailable);
@@ -132,7 +132,7 @@ async fn serve(cx: &Cx, wire: &Wire, shared: &Rc<RefCell<Shared>>, pull: Pull) -
     let stored = stored(&nats, &first.descriptor).await.map_err(unavailable)?;
     let before = stored.iter().find(|op| op.seq().next() == pull.next).map(Operation::hash);
     // Whatever it is that this node forgot: a new epoch says everything again.
-    let mut session = Session::open((pull.next, pull.held), first.head, before).map_err(|refusal| {
+    let mut session = Session::open((pull.next, pull.previous), first.head, before).map_err(|refusal| {
         cx.note(|| format!("refuses to serve {:?}: {refusal:?}", pull.log));
         doubt(cx, shared)
     })?;

@@ -20,7 +20,7 @@ use rhio_messages_proto::subscriber::dedup::io::{
     StreamState,
 };
 use rhio_messages_proto::subscriber::dedup::listing::{Next, announced};
-use rhio_messages_proto::subscriber::dedup::{DedupGuard, Scopes, Target, TwinsEnd, other_logs};
+use rhio_messages_proto::subscriber::dedup::{CopiesEnd, DedupGuard, Scopes, Target, other_logs};
 use rhio_messages_proto::subscriber::readers::{MessageReader, StoredMessage};
 use rhio_messages_proto::subscriber::resume::{LocalStream, ResumePoint};
 
@@ -62,17 +62,17 @@ pub async fn compare(
     };
     let predecessors = other_logs::predecessors(&target).await?;
     let recheck = requested.map(|(_, recheck)| recheck).unwrap_or_default();
-    let guard = dedup::compare(&target, &predecessors, point, recheck, recovery.lost_twins).await?;
+    let guard = dedup::compare(&target, &predecessors, point, recheck, recovery.lost_copies).await?;
     Ok(guard.map(|guard| guard.with_watermarks(&point.watermarks)))
 }
 
 /// Runs without a discontinuity make no requests for this, so that their seeds keep their runs.
-pub async fn lost_twins(recovery: &Recovery<'_>, peer: &Peer<'_>) -> Result<Option<TwinsEnd>, SessionError> {
+pub async fn lost_copies(recovery: &Recovery<'_>, peer: &Peer<'_>) -> Result<Option<CopiesEnd>, SessionError> {
     let session = recovery.session;
     if session.cx.with(|w| w.config.discontinuity.is_none()) {
         return Ok(None);
     }
-    dedup::lost_twins(&DedupIo { recovery, session, peer, state: session.nats.state(None).await? }).await
+    dedup::lost_copies(&DedupIo { recovery, session, peer, state: session.nats.state(None).await? }).await
 }
 
 fn subscription_subject(session: &Session<'_>) -> String {
@@ -120,7 +120,7 @@ impl DedupIo<'_> {
         self.state.iter().filter(|message| *message.subject == *subject).map(Stored::read).collect()
     }
 
-    fn twins_end_subject(&self) -> String {
+    fn copies_end_subject(&self) -> String {
         format!("twins-end.{}.{}", self.recovery.log.incarnation(), self.session.id)
     }
 
@@ -233,14 +233,14 @@ impl State for DedupIo<'_> {
         Ok(())
     }
 
-    fn twins_end(&self) -> Option<TwinsEnd> {
-        let record = self.last_of(&self.twins_end_subject())?;
+    fn copies_end(&self) -> Option<CopiesEnd> {
+        let record = self.last_of(&self.copies_end_subject())?;
         serde_json::from_slice(&record.payload).expect("our record")
     }
 
-    async fn set_twins_end(&self, end: Option<TwinsEnd>) -> Result<(), SessionError> {
+    async fn set_copies_end(&self, end: Option<CopiesEnd>) -> Result<(), SessionError> {
         let record = serde_json::to_vec(&end).expect("JSON");
-        self.session.nats.put(&self.twins_end_subject(), record.into(), None).await?;
+        self.session.nats.put(&self.copies_end_subject(), record.into(), None).await?;
         Ok(())
     }
 
@@ -294,7 +294,7 @@ impl Provider for DedupIo<'_> {
         let pull = Pull {
             log: log.id(),
             next: after.map_or(OpSeq(0), |head| head.seq.next()),
-            held: after.map(|head| head.hash),
+            previous: after.map(|head| head.hash),
             want: Want::Messages { filter, watermarks: vec![watermark] },
         };
         Operations::new(self.session.cx, self.peer.conn, pull)

@@ -90,7 +90,7 @@ struct Recovered {
 async fn recover(recovery: &Recovery<'_>, peer: &Peer<'_>, end: LocalSeq) -> Result<Recovered, SessionError> {
     let Recovery { session, log, .. } = *recovery;
     let mut point = resume::load(recovery, &[], recovery, log, false).await?;
-    if session.breaks(Broken::IgnoreFloors) {
+    if session.breaks(Broken::IgnoreWatermarks) {
         point.watermarks.clear();
     }
     let filter = &source(log).filter;
@@ -150,8 +150,8 @@ impl<'a> Pull<'a> {
         let end = LocalSeq(info.last);
         let sink = Sink::new(session, log.clone(), end);
         let stored = if destination.options.exclusive { sink.open_intents().await? } else { Stored::default() };
-        let mut recovery = Recovery { session, log, has_intents: !stored.is_empty(), lost_twins: None };
-        recovery.lost_twins = dedup::lost_twins(&recovery, peer).await?;
+        let mut recovery = Recovery { session, log, has_intents: !stored.is_empty(), lost_copies: None };
+        recovery.lost_copies = dedup::lost_copies(&recovery, peer).await?;
         if state.closed && resume::is_done(state, &resume::end(&recovery, &[], &recovery, log).await?) {
             return Ok(None);
         }

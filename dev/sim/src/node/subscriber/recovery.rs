@@ -6,7 +6,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
 use rhio_core::wire::Watermark;
 use rhio_messages_proto::subscriber::applier::{EarlyRecords, FoundRecords};
-use rhio_messages_proto::subscriber::dedup::TwinsEnd;
+use rhio_messages_proto::subscriber::dedup::CopiesEnd;
 use rhio_messages_proto::subscriber::resume::{Committed, Copies, LocalStream};
 
 use super::error::SessionError;
@@ -28,7 +28,7 @@ pub struct Recovery<'a> {
     /// Intents record exactly which uncommitted messages were stored.
     pub has_intents: bool,
     /// The destination has lost these.
-    pub lost_twins: Option<TwinsEnd>,
+    pub lost_copies: Option<CopiesEnd>,
 }
 
 impl Recovery<'_> {
@@ -87,7 +87,8 @@ impl LocalStream for Recovery<'_> {
         committed: u64,
     ) -> Result<bool, SessionError> {
         let Session { nats, destination, .. } = self.session;
-        if log.same_origin(self.log) && self.lost_twins.is_some_and(|twins| twins.supports(local)) {
+        if log.same_origin(self.log) && self.lost_copies.is_some_and(|existing_copies| existing_copies.supports(local))
+        {
             return Ok(false);
         }
         if local.0 == 0 || self.session.breaks(Broken::SkipPresence) {

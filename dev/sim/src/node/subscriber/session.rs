@@ -138,7 +138,7 @@ impl Session<'_> {
             let subject = message.subject.as_bytes();
             let is_wanted = self.filter.matches(subject) && source(log).filter.matches(subject);
             let Some(position) = position_of(log, &message).filter(|_| is_wanted) else { continue };
-            if watermarks.iter().any(|floor| floor.holds(position, subject)) {
+            if watermarks.iter().any(|watermark| watermark.holds(position, subject)) {
                 continue;
             }
             first = first.or(Some(position));

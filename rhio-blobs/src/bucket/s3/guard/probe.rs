@@ -14,7 +14,7 @@ use crate::bucket::s3::protocol::request::{Request, encoded};
 use crate::bucket::s3::read::Reader;
 use crate::bucket::s3::write::delete::{self, Deleted};
 use crate::bucket::s3::write::{Uploader, versions};
-use crate::bucket::{BucketError, Condition, Content, Labels, Upload, WriteKind};
+use crate::bucket::{BucketError, Condition, Content, ObjectMetadata, Upload, WriteKind};
 
 /// The most versions of the probe object that are removed.
 const MAX_LEFTOVERS: usize = 8;
@@ -123,8 +123,8 @@ impl<'a> Probe<'a> {
     }
 
     async fn create(&self) -> Result<(), BucketError> {
-        let labels = Labels::default();
-        Box::pin(self.uploader.writer.put(&self.key, empty(), &labels, &Condition::None)).await.map(drop)
+        let metadata = ObjectMetadata::default();
+        Box::pin(self.uploader.writer.put(&self.key, empty(), &metadata, &Condition::None)).await.map(drop)
     }
 
     async fn attempt(&self, kind: WriteKind, header: Header) -> Result<Outcome, BucketError> {
@@ -144,7 +144,7 @@ impl<'a> Probe<'a> {
                 client.send_for_result(conditional(request)).await?.map(drop)
             }
             WriteKind::CompleteUpload => {
-                let upload = self.uploader.create(&self.key, &Labels::default(), 1).await?;
+                let upload = self.uploader.create(&self.key, &ObjectMetadata::default(), 1).await?;
                 let result = async {
                     let part = self.uploader.upload_part(&upload, 1, Content::from_bytes("1".into())).await?;
                     client.send_for_result(conditional(self.uploader.completion(&upload, &[part.what]))).await

@@ -14,7 +14,7 @@ use rhio_core::object::{AUTHOR_ATTRIBUTE, Attributes, HASH_ATTRIBUTE, MAX_ETAG_L
 use rhio_dates::{parse_rfc2822, parse_rfc3339, since_epoch};
 
 use crate::bucket::s3::config::{STORAGE_CLASS, needs_restore};
-use crate::bucket::{Etag, Labels, Object, Origin};
+use crate::bucket::{Etag, Object, ObjectMetadata, Origin};
 
 /// The write record, `KEY-ATTRIBUTES[-ETAG[-CRC]]`: half of the key's hash, the digest of the attributes, the expected
 /// ETag (the content's MD5, or [`MULTIPART`]), and the CRC.
@@ -248,16 +248,16 @@ pub(crate) fn timestamp(text: &str) -> Option<u64> {
 
 /// The metadata headers that rhio adds to an object: origin, write record and modification time. The added time is not
 /// part of the attributes' digest.
-pub(crate) fn rhio_metadata(key: &ObjectKey, labels: &Labels) -> Vec<(&'static str, String)> {
+pub(crate) fn rhio_metadata(key: &ObjectKey, metadata: &ObjectMetadata) -> Vec<(&'static str, String)> {
     let mut pairs = Vec::new();
-    if let Some(Origin { hash, author, attributes }) = &labels.origin {
+    if let Some(Origin { hash, author, attributes }) = &metadata.origin {
         let record = format!("{}-{}", HEXLOWER.encode(&key_hash(key)), HEXLOWER.encode(attributes));
         pairs.push((HASH_ATTRIBUTE, hash.clone()));
         pairs.push((AUTHOR_ATTRIBUTE, author.clone()));
         pairs.push((WRITE_RECORD_ATTRIBUTE, record));
     }
-    if labels.attributes.get(MTIME_ATTRIBUTE).is_none()
-        && let Some(modified) = labels.modified
+    if metadata.attributes.get(MTIME_ATTRIBUTE).is_none()
+        && let Some(modified) = metadata.modified
     {
         let time = format!("{}.{:03}", modified / 1000, modified % 1000);
         pairs.push((MTIME_ATTRIBUTE, time.trim_end_matches('0').trim_end_matches('.').to_owned()));
@@ -367,8 +367,8 @@ mod tests {
             (Some(1_577_836_800_000), &own, None),
             (None, &none, None),
         ] {
-            let labels = Labels { attributes: attributes.clone(), modified, ..Labels::default() };
-            let record = rhio_metadata(&key, &labels);
+            let metadata = ObjectMetadata { attributes: attributes.clone(), modified, ..ObjectMetadata::default() };
+            let record = rhio_metadata(&key, &metadata);
             assert_eq!(record.first().map(|(name, value)| (*name, &**value)), expected.map(|at| (MTIME_ATTRIBUTE, at)));
         }
     }
@@ -377,19 +377,19 @@ mod tests {
     fn an_origin_is_valid_only_under_the_written_key() {
         let (key, other) = (ObjectKey::new("a//b").unwrap(), ObjectKey::new("a/b").unwrap());
         let attributes = Attributes::keep([("x-amz-meta-a".to_owned(), "b".to_owned())]);
-        let labels = Labels::of_author(attributes, "ab".repeat(32), "01".repeat(32));
+        let metadata = ObjectMetadata::of_author(attributes, "ab".repeat(32), "01".repeat(32));
         // The added modification time must not change the origin.
-        let labels = Labels { modified: Some(1), ..labels };
-        let written = rhio_metadata(&key, &labels);
+        let metadata = ObjectMetadata { modified: Some(1), ..metadata };
+        let written = rhio_metadata(&key, &metadata);
         let mut headers: HeaderMap =
             written.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
         headers.insert(CONTENT_LENGTH, "3".parse().unwrap());
         headers.insert(ETAG, "\"e\"".parse().unwrap());
         headers.insert(LAST_MODIFIED, "Tue, 15 Nov 1994 12:45:26 GMT".parse().unwrap());
         // The origin is the same although the server dropped the attributes.
-        assert_eq!(object(&key, &headers).unwrap().own_origin(), labels.origin.as_ref());
+        assert_eq!(object(&key, &headers).unwrap().own_origin(), metadata.origin.as_ref());
         let found = object(&other, &headers).unwrap();
-        assert!(found.own_origin().is_none() && found.origin == labels.origin);
+        assert!(found.own_origin().is_none() && found.origin == metadata.origin);
         // The ETag shows whether the content has been overwritten.
         for (expected, etag, is_as_written) in [
             (None, "e", None),
@@ -398,12 +398,12 @@ mod tests {
             (Some(MULTIPART), "0a-2", None),
             (Some(MULTIPART), "0a", Some(false)),
         ] {
-            let mut written = rhio_metadata(&key, &labels);
+            let mut written = rhio_metadata(&key, &metadata);
             expected.into_iter().for_each(|name| append_expected_etag(&mut written, name));
             written.iter().for_each(|(name, value)| drop(headers.insert(*name, value.parse().unwrap())));
             headers.insert(ETAG, etag.parse().unwrap());
             let found = object(&key, &headers).unwrap();
-            assert_eq!((found.own_origin(), found.is_as_written), (labels.origin.as_ref(), is_as_written), "{etag}");
+            assert_eq!((found.own_origin(), found.is_as_written), (metadata.origin.as_ref(), is_as_written), "{etag}");
         }
     }
 }

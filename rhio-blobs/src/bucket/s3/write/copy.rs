@@ -1,7 +1,7 @@
 //! CopyObject, which also replaces an object's metadata by copying it onto itself.
 //!
 //! A [`Negotiation`] repeats a rejected request without the optional headers or metadata that the server may not
-//! support. [`Labels`] are the metadata and tags to store. rhio's metadata also records the ETag that the copy is
+//! support. [`ObjectMetadata`] holds the metadata and tags to store. rhio's metadata also records the ETag that the copy is
 //! expected to get, which is the source's if that is an MD5.
 
 use reqwest::{Method, StatusCode};
@@ -15,7 +15,7 @@ use crate::bucket::s3::config::STORAGE_CLASS;
 use crate::bucket::s3::protocol::request::{Request, encoded};
 use crate::bucket::s3::protocol::{checksum, headers, xml};
 use crate::bucket::s3::read::Reader;
-use crate::bucket::{BucketError, Condition, Etag, Labels, Written};
+use crate::bucket::{BucketError, Condition, Etag, ObjectMetadata, Written};
 
 const DEFAULT_STORAGE_CLASS: &str = "STANDARD";
 
@@ -34,7 +34,7 @@ impl Writer<'_> {
         &self,
         source: (&ObjectKey, &Etag),
         key: &ObjectKey,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
         condition: &Condition,
         flag: Option<&'static str>,
     ) -> Result<Written<Etag>, BucketError> {
@@ -47,7 +47,7 @@ impl Writer<'_> {
         // If the server sent no ETag, rhio has derived the version itself, and the server cannot match it.
         optional.extend((!headers::is_derived_version(source_etag)).then_some(Header::SourceIfMatch));
         let mut negotiation = Negotiation::new(*self, Operation::Copy, key, condition, &optional)
-            .with_labels(labels, checksum::is_md5(source_etag).then_some(&*source_etag.0))
+            .with_metadata(metadata, checksum::is_md5(source_etag).then_some(&*source_etag.0))
             .with_flag(flag)
             .with_source(source_key, source_etag);
         let failure = loop {

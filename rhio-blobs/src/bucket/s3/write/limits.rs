@@ -23,8 +23,7 @@ pub(crate) fn current(behavior: &ServerBehavior, options: &WriteOptions) -> Limi
     let max_put = if behavior.requires_multipart || is_archive { MAX_BUFFERED } else { MAX_PUT };
     let max_put = max_put.min(behavior.max_body.unwrap_or(MAX_PUT));
     let max_parts = if behavior.limits_part_count { REDUCED_MAX_PARTS } else { MAX_PARTS };
-    // `held` is the size up to which a write is buffered in memory.
-    Limits { min_part: MIN_PART, max_parts, max_put, max_copy, held: MAX_BUFFERED }
+    Limits { min_part: MIN_PART, max_parts, max_put, max_copy, max_buffered: MAX_BUFFERED }
 }
 
 /// Rejects an object that is too large for one request of this S3 operation.

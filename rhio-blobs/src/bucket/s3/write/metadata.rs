@@ -11,7 +11,7 @@ use reqwest::StatusCode;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey, TAGS_ATTRIBUTE, USER_PREFIX};
 use tracing::{debug, warn};
 
-use crate::bucket::Labels;
+use crate::bucket::ObjectMetadata;
 use crate::bucket::s3::client::DetectedBehavior;
 use crate::bucket::s3::protocol::error::ErrorResponse;
 use crate::bucket::s3::protocol::headers;
@@ -63,12 +63,12 @@ pub(super) struct Metadata<'a> {
 }
 
 impl<'a> Metadata<'a> {
-    pub(super) fn new(bucket: &'a str, key: &'a ObjectKey, labels: &'a Labels) -> Self {
+    pub(super) fn new(bucket: &'a str, key: &'a ObjectKey, object: &'a ObjectMetadata) -> Self {
         Self {
             bucket,
             key,
-            rhio_metadata: headers::rhio_metadata(key, labels),
-            attributes: labels.attributes.iter().collect(),
+            rhio_metadata: headers::rhio_metadata(key, object),
+            attributes: object.attributes.iter().collect(),
             omitted: Vec::new(),
         }
     }
@@ -214,8 +214,8 @@ mod tests {
             ("x-amz-meta-c", "c"),
         ];
         let attributes = Attributes::keep(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        let (key, labels) = (ObjectKey::new("k").unwrap(), Labels { attributes, ..Labels::default() });
-        let metadata = || Metadata::new("b", &key, &labels);
+        let (key, object) = (ObjectKey::new("k").unwrap(), ObjectMetadata { attributes, ..ObjectMetadata::default() });
+        let metadata = || Metadata::new("b", &key, &object);
 
         let mut tags = metadata();
         assert!(tags.reduce(&rejection(400, "InvalidTag")));
@@ -240,9 +240,9 @@ mod tests {
     #[test]
     fn the_added_time_is_omitted_first() {
         let attributes = Attributes::keep([("x-amz-meta-a".to_owned(), "a".to_owned())]);
-        let labels = Labels { attributes, modified: Some(1), ..Labels::default() };
+        let object = ObjectMetadata { attributes, modified: Some(1), ..ObjectMetadata::default() };
         let key = ObjectKey::new("k").unwrap();
-        let mut metadata = Metadata::new("b", &key, &labels);
+        let mut metadata = Metadata::new("b", &key, &object);
         assert_eq!(names(&metadata), ["a", "mtime"]);
         assert!(metadata.reduce(&rejection(400, "MetadataTooLarge")));
         assert_eq!(names(&metadata), ["a"]);
@@ -252,9 +252,9 @@ mod tests {
     fn unusual_whitespace_is_omitted_after_a_signature_mismatch() {
         let pairs = [("a", "one  two"), ("b", "one\u{3000}two"), ("c", "one\u{a0}two")];
         let attributes = pairs.map(|(name, value)| (format!("{USER_PREFIX}{name}"), value.to_owned()));
-        let labels = Labels { attributes: Attributes::keep(attributes), ..Labels::default() };
+        let object = ObjectMetadata { attributes: Attributes::keep(attributes), ..ObjectMetadata::default() };
         let key = ObjectKey::new("k").unwrap();
-        let mut metadata = Metadata::new("b", &key, &labels);
+        let mut metadata = Metadata::new("b", &key, &object);
         assert!(metadata.reduce(&rejection(403, "SignatureDoesNotMatch")));
         assert_eq!(names(&metadata), ["a"]);
         assert!(!metadata.reduce(&rejection(403, "SignatureDoesNotMatch")));

@@ -27,7 +27,7 @@ use crate::bucket::s3::protocol::checksum::{self, BufferedContent, Md5Sum};
 use crate::bucket::s3::protocol::error::ErrorResponse;
 use crate::bucket::s3::protocol::request::Request;
 use crate::bucket::s3::protocol::{headers, xml};
-use crate::bucket::{BucketError, Condition, Content, Etag, Labels, ListedUpload, Part, Upload, Written};
+use crate::bucket::{BucketError, Condition, Content, Etag, ListedUpload, ObjectMetadata, Part, Upload, Written};
 
 /// The maximum length of an upload ID, in bytes.
 const MAX_UPLOAD_ID_LEN: usize = 2048;
@@ -47,13 +47,18 @@ pub(crate) struct Uploader<'a> {
 impl Uploader<'_> {
     /// Declares part CRCs if parts are small enough to buffer, because a CRC precedes its content. `verifies_part_crc`
     /// is whether this server has echoed a part's CRC, and `None` until one was sent.
-    pub(crate) async fn create(&self, key: &ObjectKey, labels: &Labels, part_size: u64) -> Result<Upload, BucketError> {
+    pub(crate) async fn create(
+        &self,
+        key: &ObjectKey,
+        metadata: &ObjectMetadata,
+        part_size: u64,
+    ) -> Result<Upload, BucketError> {
         let is_supported = self.client.detected.behavior().verifies_part_crc != Some(false);
         let uses_crc = is_supported && part_size <= MAX_BUFFERED && self.crcs.has_capacity();
         let optional: &[Header] = if uses_crc { &[Header::ChecksumAlgorithm] } else { &[] };
         // The metadata records the object's expected ETag. That is unknown yet, so `MULTIPART` is its placeholder.
         let mut negotiation = Negotiation::new(self.writer, Operation::CreateUpload, key, &Condition::None, optional)
-            .with_labels(labels, Some(headers::MULTIPART));
+            .with_metadata(metadata, Some(headers::MULTIPART));
         let text = loop {
             let mut request = negotiation.prepare(Request::new(Method::POST).key(key).query("uploads", "")).await?;
             if negotiation.sends(Header::ChecksumAlgorithm) {

@@ -1,7 +1,7 @@
 //! Finds the headers with which an S3 server accepts a write, across the attempts of that write.
 //!
 //! After a rejection, optional headers (checksums and conditions) are dropped first, and then the object's user
-//! metadata and tags ([`Labels`]). The encryption and storage class headers are never dropped. If a condition cannot be
+//! metadata and tags ([`ObjectMetadata`]). The encryption and storage class headers are never dropped. If a condition cannot be
 //! sent, a HEAD checks it right before the request. That is also the case on a server without ETags, where rhio derives
 //! an object's version from its size and time.
 
@@ -16,7 +16,7 @@ use crate::bucket::s3::protocol::headers::is_derived_version;
 use crate::bucket::s3::protocol::is_probe_key;
 use crate::bucket::s3::protocol::request::{Request, quoted};
 use crate::bucket::s3::read::Reader;
-use crate::bucket::{BucketError, Condition, Etag, Labels};
+use crate::bucket::{BucketError, Condition, Etag, ObjectMetadata};
 
 /// The fallback state across the attempts of one write.
 pub(super) struct Negotiation<'a> {
@@ -66,8 +66,8 @@ impl<'a> Negotiation<'a> {
     }
 
     /// Sets the metadata and tags of the object that the request creates. `etag` is its expected ETag.
-    pub(super) fn with_labels(mut self, labels: &'a Labels, etag: Option<&str>) -> Self {
-        self.metadata = Some(Metadata::new(&self.writer.client.name, self.key, labels).with_expected_etag(etag));
+    pub(super) fn with_metadata(mut self, metadata: &'a ObjectMetadata, etag: Option<&str>) -> Self {
+        self.metadata = Some(Metadata::new(&self.writer.client.name, self.key, metadata).with_expected_etag(etag));
         self
     }
 

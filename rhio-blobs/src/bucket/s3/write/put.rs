@@ -1,7 +1,7 @@
 //! PutObject. Small objects are buffered, checksummed and retried; large ones are streamed in one attempt.
 //!
 //! A [`Negotiation`] repeats a rejected request without the optional headers that the server may not support.
-//! `labels.name` is the ETag that the object is expected to get, and `labels.likely_name` a guess at it. `with_labels`
+//! `metadata.etag` is the ETag that the object is expected to get, and `metadata.likely_etag` a guess at it. `with_metadata`
 //! records the given checksums in the object's metadata. A write is `checked` if the returned ETag or CRC matches the
 //! content. [`BucketError::NeedsMultipart`] tells the caller to use a multipart upload instead.
 
@@ -19,24 +19,24 @@ use crate::bucket::s3::protocol::checksum::{BufferedContent, Md5Sum};
 use crate::bucket::s3::protocol::error::ErrorResponse;
 use crate::bucket::s3::protocol::headers;
 use crate::bucket::s3::protocol::request::Request;
-use crate::bucket::{BucketError, Condition, Content, Etag, Labels, Written};
+use crate::bucket::{BucketError, Condition, Content, Etag, ObjectMetadata, Written};
 
 impl Writer<'_> {
     pub(crate) async fn put(
         &self,
         key: &ObjectKey,
         content: Content,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
         let len = content.len;
-        let expected_md5 = labels.name.as_ref().and_then(Md5Sum::from_etag);
+        let expected_md5 = metadata.etag.as_ref().and_then(Md5Sum::from_etag);
         if len <= MAX_BUFFERED {
-            return self.put_buffered(key, expected_md5, content, labels, condition).await;
+            return self.put_buffered(key, expected_md5, content, metadata, condition).await;
         }
         let optional: &[Header] = if expected_md5.is_some() { &[Header::ContentMd5] } else { &[] };
         let mut negotiation = Negotiation::new(*self, Operation::Put, key, condition, optional)
-            .with_labels(labels, expected_md5.as_ref().map(Md5Sum::hex).as_deref());
+            .with_metadata(metadata, expected_md5.as_ref().map(Md5Sum::hex).as_deref());
         let mut request = negotiation.prepare(Request::new(Method::PUT).key(key)).await?;
         // If the expected ETag only looks like an MD5, the server rejects the content, and the caller uses a multipart
         // upload.
@@ -45,7 +45,7 @@ impl Writer<'_> {
         }
         // Computing the MD5 is slower than the upload, so it is skipped if there is an expected or a guessed ETag. A
         // guess is not sent, but if the server returns the same ETag, the content counts as verified.
-        let (md5, content) = match expected_md5.or_else(|| labels.likely_name.as_ref().and_then(Md5Sum::from_etag)) {
+        let (md5, content) = match expected_md5.or_else(|| metadata.likely_etag.as_ref().and_then(Md5Sum::from_etag)) {
             Some(md5) => (md5, content),
             None => Md5Sum::streaming(content),
         };
@@ -70,7 +70,7 @@ impl Writer<'_> {
         key: &ObjectKey,
         expected_md5: Option<Md5Sum>,
         content: Content,
-        labels: &Labels,
+        metadata: &ObjectMetadata,
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
         let len = content.len;
@@ -85,7 +85,7 @@ impl Writer<'_> {
             if crc.is_some() { &[Header::Crc, Header::ContentMd5] } else { &[Header::ContentMd5] };
         let negotiate = |md5: &Md5Sum| {
             Negotiation::new(*self, Operation::Put, key, condition, optional)
-                .with_labels(labels, Some(&headers::checksums(&md5.hex(), crc.as_deref())))
+                .with_metadata(metadata, Some(&headers::checksums(&md5.hex(), crc.as_deref())))
         };
         let mut negotiation = negotiate(&md5);
         loop {

@@ -7,9 +7,9 @@ use rhio_core::log::record::Position;
 
 use crate::identity::index::{DestinationIndex, IndexLookup, IndexedMessage};
 use crate::identity::source::precedes;
+use crate::subscriber::dedup::existing_copies::ExistingCopies;
 use crate::subscriber::dedup::io::{Io, StreamSettings};
 use crate::subscriber::dedup::target::Target;
-use crate::subscriber::dedup::twins::Twins;
 use crate::subscriber::readers::{MessageReader, StoredMessage};
 
 /// How many subjects are tracked. Further ones explain no hole.
@@ -21,21 +21,21 @@ pub(super) enum Attribution {
     /// Unattributed, and from the log's own author and stream.
     Own,
     /// Unattributed, and from another origin.
-    Twin,
+    ExistingCopy,
 }
 
 impl Attribution {
-    fn of<I: Io>(twins: &Twins<'_, I>, message: &StoredMessage) -> Self {
-        match twins.position(message) {
-            _ if !twins.is_unattributed(message) => Self::Attributed,
-            Some(_) => Self::Twin,
+    fn of<I: Io>(existing_copies: &ExistingCopies<'_, I>, message: &StoredMessage) -> Self {
+        match existing_copies.position(message) {
+            _ if !existing_copies.is_unattributed(message) => Self::Attributed,
+            Some(_) => Self::ExistingCopy,
             None => Self::Own,
         }
     }
 
     /// The inverse of `as usize`, which the index stores.
     fn from_origin(origin: usize) -> Self {
-        [Self::Own, Self::Twin].into_iter().find(|known| *known as usize == origin).unwrap_or(Self::Attributed)
+        [Self::Own, Self::ExistingCopy].into_iter().find(|known| *known as usize == origin).unwrap_or(Self::Attributed)
     }
 }
 
@@ -72,7 +72,7 @@ impl Inventory {
     /// The checkpoint is at `through`, and it or a watermark covers all subjects up to the source timestamp `reached`.
     pub async fn scan<I: Io>(
         target: &Target<'_, I>,
-        twins: &Twins<'_, I>,
+        existing_copies: &ExistingCopies<'_, I>,
         through: Position,
         reached: u64,
     ) -> Result<Self, I::Error> {
@@ -82,12 +82,12 @@ impl Inventory {
         while let Some(message) = messages.next().await? {
             inventory.add(&message, &target.source_subject(&message));
             let position = message.source_position();
-            let attribution = Attribution::of(twins, &message);
+            let attribution = Attribution::of(existing_copies, &message);
             let is_passed = match attribution {
                 Attribution::Attributed => false,
                 Attribution::Own => precedes(position, through),
                 // The search may have paused in an earlier log, whose checkpoint only `reached` shows.
-                Attribution::Twin => precedes(position, through) || position.time <= reached,
+                Attribution::ExistingCopy => precedes(position, through) || position.time <= reached,
             };
             if is_passed {
                 inventory.passed = inventory.passed.max(Some((position, message.local)));
@@ -122,7 +122,7 @@ impl Inventory {
     pub async fn find<I: Io>(
         &mut self,
         io: &I,
-        twins: &Twins<'_, I>,
+        existing_copies: &ExistingCopies<'_, I>,
         position: Position,
     ) -> Result<Option<Found>, I::Error> {
         loop {
@@ -134,7 +134,10 @@ impl Inventory {
                 IndexLookup::Absent => return Ok(None),
             };
             while let Some(message) = messages.next().await? {
-                let entry = IndexedMessage { local: message.local, origin: Attribution::of(twins, &message) as usize };
+                let entry = IndexedMessage {
+                    local: message.local,
+                    origin: Attribution::of(existing_copies, &message) as usize,
+                };
                 self.index.insert(message.source_position(), entry);
             }
         }

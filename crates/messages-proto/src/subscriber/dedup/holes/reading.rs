@@ -16,10 +16,10 @@ use crate::identity::source::precedes;
 use crate::subscriber::applier::Cursor;
 use crate::subscriber::dedup::continuation::Continuation;
 use crate::subscriber::dedup::error::DedupError;
+use crate::subscriber::dedup::existing_copies::{ExistingCopies, ExistingCopy};
 use crate::subscriber::dedup::io::{Io, Payloads, Skipped, StreamSettings, StreamState};
 use crate::subscriber::dedup::listing::Next;
 use crate::subscriber::dedup::target::Target;
-use crate::subscriber::dedup::twins::{Twin, Twins};
 use crate::subscriber::readers::{OperationReader, ReadOperation};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(super) struct Findings {
     pub paused: Option<Position>,
     /// The missing records that will be skipped.
     pub presumed: Skipped,
-    /// Those after them, which a later twin would skip.
+    /// Those after them, which a later existing copy would skip.
     pending: Skipped,
 }
 
@@ -53,7 +53,7 @@ pub(super) fn is_store(log: &LogDescriptor) -> bool {
 
 pub(super) struct Reading<'a, I: Io> {
     pub target: &'a Target<'a, I>,
-    pub twins: &'a Twins<'a, I>,
+    pub existing_copies: &'a ExistingCopies<'a, I>,
     pub cursor: Cursor,
     /// The stored message before which recovery skips the log.
     pub presumed_start: Option<Position>,
@@ -155,7 +155,7 @@ impl<I: Io> Reading<'_, I> {
             if precedes(position, walk.earlier_logs_end) {
                 continue;
             }
-            let Some(found) = walk.inventory.find(self.target.io, self.twins, position).await? else {
+            let Some(found) = walk.inventory.find(self.target.io, self.existing_copies, position).await? else {
                 self.widen_gap(walk, read, index, position);
                 continue;
             };
@@ -207,7 +207,7 @@ impl<I: Io> Reading<'_, I> {
                 // Messages may have expired meanwhile, and an application may have republished this one.
                 walk.stream = self.target.io.stream_state().await?;
                 if gap.is_hole(local, &walk.stream)
-                    && self.twins.has_digest(Twin::Message(local), record.digest).await?
+                    && self.existing_copies.has_digest(ExistingCopy::Message(local), record.digest).await?
                 {
                     walk.findings.hole = Some(gap.from);
                     return Ok(ControlFlow::Break(()));
@@ -227,7 +227,7 @@ impl<I: Io> Reading<'_, I> {
             Attribution::Attributed => false,
             // Recovery fills the gaps between the log's own messages, unless the stream is expected to remove messages.
             Attribution::Own => settings.capabilities.is_queue || settings.capabilities.is_short_lived,
-            Attribution::Twin => true,
+            Attribution::ExistingCopy => true,
         };
         if skips_earlier {
             findings.presumed.extend(std::mem::take(&mut findings.pending));
@@ -236,7 +236,7 @@ impl<I: Io> Reading<'_, I> {
 
     /// Whether this subscription would have written a record, and the scan would have seen it.
     fn is_wanted(&self, operation: &Operation, record: &Outgoing) -> bool {
-        !self.twins.is_checkpointed(record.position, &record.parts.subject)
+        !self.existing_copies.is_checkpointed(record.position, &record.parts.subject)
             && self.target.would_write(operation, record)
     }
 }

@@ -96,7 +96,7 @@ impl<D: Destination> Target for Bursts<'_, D> {
         self.probe_end().await
     }
 
-    async fn held(
+    async fn present(
         &mut self,
         records: &[Outgoing],
         after: LocalSeq,

@@ -3,7 +3,7 @@
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
-use rhio_messages_proto::subscriber::dedup::TwinsEnd;
+use rhio_messages_proto::subscriber::dedup::CopiesEnd;
 use rhio_messages_proto::subscriber::dedup::io::{Checkpoint, Checkpoints, OwnLog, Rival, Skipped, State};
 use rhio_nats::state::{self, LogSubject, StateError};
 use tracing::info;
@@ -102,12 +102,12 @@ impl State for DedupIo<'_> {
         Ok(self.subscription.history.set_uncompared_until(&self.cx.state, self.descriptor, until).await?)
     }
 
-    fn twins_end(&self) -> Option<TwinsEnd> {
-        self.subscription.history.twins_end(self.descriptor)
+    fn copies_end(&self) -> Option<CopiesEnd> {
+        self.subscription.history.copies_end(self.descriptor)
     }
 
-    async fn set_twins_end(&self, end: Option<TwinsEnd>) -> Result<(), ApplyError> {
-        Ok(self.subscription.history.set_twins_end(&self.cx.state, self.descriptor, end).await?)
+    async fn set_copies_end(&self, end: Option<CopiesEnd>) -> Result<(), ApplyError> {
+        Ok(self.subscription.history.set_copies_end(&self.cx.state, self.descriptor, end).await?)
     }
 
     fn presumed_through(&self) -> Position {

@@ -3,7 +3,7 @@ use rhio_core::id::LocalSeq;
 use super::site::{Log, Site, at, descriptor, now, source_message};
 use crate::subscriber::applier::Cursor;
 use crate::subscriber::dedup::io::Rival;
-use crate::subscriber::dedup::lost_twins;
+use crate::subscriber::dedup::lost_copies;
 
 #[test]
 fn an_empty_destination_gives_no_watermark() {
@@ -19,7 +19,7 @@ fn a_backup_covers_the_log_up_to_its_last_message() {
 }
 
 #[test]
-fn a_message_with_the_same_position_and_other_content_is_no_twin() {
+fn a_message_with_the_same_position_and_other_content_is_no_existing_copy() {
     let mut site = Site::new(Log::new(1, 1..=6));
     site.restore(1..=3);
     site.messages[2].payload = "other".into();
@@ -77,14 +77,14 @@ fn an_applications_message_does_not_hide_a_dropped_write() {
 }
 
 #[test]
-fn a_destination_that_loses_its_twins_refutes_the_commits_without_a_write() {
+fn a_destination_that_loses_its_existing_copies_refutes_the_commits_without_a_write() {
     let mut site = Site::new(Log::new(1, 1..=6));
     site.restore(1..=4);
     assert_eq!(site.watermarks(), Ok(vec![4]));
-    assert_eq!(now(lost_twins(&site)), Ok(None));
+    assert_eq!(now(lost_copies(&site)), Ok(None));
     site.messages.pop();
     site.last = LocalSeq(3);
-    assert!(now(lost_twins(&site)).unwrap().is_some_and(|end| end.supports(LocalSeq(0))));
+    assert!(now(lost_copies(&site)).unwrap().is_some_and(|end| end.supports(LocalSeq(0))));
 }
 
 #[test]

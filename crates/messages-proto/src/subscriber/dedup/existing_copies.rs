@@ -1,5 +1,5 @@
-//! Finds the twins of a log's records, in the destination and in other logs' checkpoints. Each origin's last twin becomes a
-//! watermark.
+//! Finds the existing copies of a log's records, in the destination and in other logs' checkpoints. Each origin's last
+//! existing copy becomes a watermark.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use super::overtaken::Sighting;
 use super::same_source::{Evidence, Verdict};
 use super::target::Target;
 use crate::identity::index::{DestinationIndex, IndexLookup, IndexedMessage};
-use crate::identity::prefix::{TwinPrefix, TwinWriter};
+use crate::identity::prefix::{CopyPrefix, CopyWriter};
 use crate::identity::source::precedes;
 use crate::subscriber::original;
 use crate::subscriber::readers::{MessageReader, SourceHeader, StoredMessage};
@@ -24,13 +24,13 @@ use crate::subscriber::readers::{MessageReader, SourceHeader, StoredMessage};
 /// One of the last records of another log's checkpoint.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Anchor {
-    /// The index in [`Twins::logs`].
+    /// The index in [`ExistingCopies::logs`].
     log: usize,
     digest: Digest,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Twin {
+pub(super) enum ExistingCopy {
     /// In the destination.
     Message(LocalSeq),
     /// The destination may have dropped the message itself.
@@ -38,9 +38,9 @@ pub(super) enum Twin {
 }
 
 struct Match {
-    /// The index in [`Twins::origins`].
+    /// The index in [`ExistingCopies::origins`].
     origin: usize,
-    twin: Twin,
+    existing_copy: ExistingCopy,
 }
 
 #[derive(Default)]
@@ -48,14 +48,15 @@ pub(super) struct Watermarks {
     pub verified: Vec<Watermark>,
     /// The checkpoints that are probably in the same source stream, and list no record to compare the log with.
     pub unverified: Vec<Watermark>,
-    /// Those of [unrecorded](Twins::is_unrecorded) twins. They may not hold for the subjects of an earlier filter.
+    /// Those of [unrecorded](ExistingCopies::is_unrecorded) existing copies. They may not hold for the subjects of an
+    /// earlier filter.
     pub unrecorded: Vec<Watermark>,
 }
 
-/// A writer of twins.
+/// A writer of existing copies.
 #[derive(PartialEq)]
 struct Origin {
-    writer: TwinWriter,
+    writer: CopyWriter,
     /// The subjects that it replicated.
     filter: Filter,
     is_unrecorded: bool,
@@ -63,12 +64,12 @@ struct Origin {
 
 /// An earlier author's log of a stream with the same name.
 struct Namesake {
-    /// The index in [`Twins::logs`].
+    /// The index in [`ExistingCopies::logs`].
     log: usize,
     evidence: Evidence,
 }
 
-pub(super) struct Twins<'a, I: Io> {
+pub(super) struct ExistingCopies<'a, I: Io> {
     target: &'a Target<'a, I>,
     incarnation: String,
     /// The rivals' authors, in header format.
@@ -91,16 +92,16 @@ pub(super) struct Twins<'a, I: Io> {
     /// The greatest source timestamp of an [unattributed](Self::is_unattributed) message.
     pub newest_unattributed: Option<u64>,
     /// The same among those from another origin.
-    pub newest_unattributed_twin: Option<u64>,
+    pub newest_unattributed_copy: Option<u64>,
     index: DestinationIndex,
     /// The [`original`] rhio has delivered some of the author's messages. Those have no source position, so they are not
-    /// twins.
+    /// existing copies.
     pub has_original: bool,
     /// The greatest source timestamp of a record that the original rhio can have delivered, under any key.
     pub copied_until: Option<u64>,
 }
 
-impl<'a, I: Io> Twins<'a, I> {
+impl<'a, I: Io> ExistingCopies<'a, I> {
     /// Reads the checkpoints of other logs, and scans the destination's headers after sequence `after`. Recovery finds
     /// the log's own messages after sequence `checkpoint`.
     pub async fn scan(
@@ -110,36 +111,39 @@ impl<'a, I: Io> Twins<'a, I> {
         checkpoint: LocalSeq,
     ) -> Result<Self, I::Error> {
         let io = target.io;
-        let mut twins = Self::new(target, rivals);
+        let mut existing_copies = Self::new(target, rivals);
         let last = io.last_seq().await?;
         if last == LocalSeq(0) {
-            return Ok(twins);
+            return Ok(existing_copies);
         }
-        twins.last = last;
-        twins.read_checkpoints(checkpoint).await?;
-        twins.subscribed_at = io.subscribed_at().await?.unwrap_or_default();
+        existing_copies.last = last;
+        existing_copies.read_checkpoints(checkpoint).await?;
+        existing_copies.subscribed_at = io.subscribed_at().await?.unwrap_or_default();
         let author = target.author.to_string();
         let mut messages = io.read_headers(after.next(), last);
         while let Some(message) = messages.next().await? {
             let stamped = message.source_header().map(|source| source.position);
-            let position = twins.position(&message);
-            if message.time >= twins.subscribed_at {
-                twins.first_since_subscribed.get_or_insert(message.local);
+            let position = existing_copies.position(&message);
+            if message.time >= existing_copies.subscribed_at {
+                existing_copies.first_since_subscribed.get_or_insert(message.local);
             }
-            if twins.is_unattributed(&message) {
-                twins.newest_unattributed = twins.newest_unattributed.max(stamped.map(|at| at.time));
-                twins.newest_unattributed_twin = twins.newest_unattributed_twin.max(position.map(|at| at.time));
+            if existing_copies.is_unattributed(&message) {
+                existing_copies.newest_unattributed =
+                    existing_copies.newest_unattributed.max(stamped.map(|at| at.time));
+                existing_copies.newest_unattributed_copy =
+                    existing_copies.newest_unattributed_copy.max(position.map(|at| at.time));
             }
             if let Some(position) = position {
-                twins.index.add_to_zone_map(message.local, position);
-            } else if message.local <= checkpoint && twins.is_unrecorded(&message) {
-                twins.last_unrecorded = twins.last_unrecorded.max(stamped);
+                existing_copies.index.add_to_zone_map(message.local, position);
+            } else if message.local <= checkpoint && existing_copies.is_unrecorded(&message) {
+                existing_copies.last_unrecorded = existing_copies.last_unrecorded.max(stamped);
             } else if let Some(key) = original::author(&message.headers) {
-                twins.has_original |= key == author.as_bytes();
-                twins.copied_until = twins.copied_until.max(Some(message.time.saturating_add(original::MAX_SKEW)));
+                existing_copies.has_original |= key == author.as_bytes();
+                existing_copies.copied_until =
+                    existing_copies.copied_until.max(Some(message.time.saturating_add(original::MAX_SKEW)));
             }
         }
-        Ok(twins)
+        Ok(existing_copies)
     }
 
     fn new(target: &'a Target<'a, I>, rivals: &[Rival]) -> Self {
@@ -160,7 +164,7 @@ impl<'a, I: Io> Twins<'a, I> {
             first_since_subscribed: None,
             last: LocalSeq(0),
             newest_unattributed: None,
-            newest_unattributed_twin: None,
+            newest_unattributed_copy: None,
             index: DestinationIndex::default(),
             has_original: false,
             copied_until: None,
@@ -208,7 +212,7 @@ impl<'a, I: Io> Twins<'a, I> {
             return false;
         }
         let Some(source) = message.source_header() else { return false };
-        self.writer(message.author()) != TwinWriter::Rival
+        self.writer(message.author()) != CopyWriter::Rival
             && self.is_unclaimed(source.incarnation, &self.target.source_subject(message))
     }
 
@@ -222,7 +226,7 @@ impl<'a, I: Io> Twins<'a, I> {
         self.last_unrecorded.map(|through| self.target.watermark(through))
     }
 
-    /// The greatest source timestamp that a twin can have.
+    /// The greatest source timestamp that an existing copy can have.
     pub fn newest(&self) -> Option<u64> {
         self.anchors.keys().map(|position| position.time).max().max(self.index.newest())
     }
@@ -235,11 +239,11 @@ impl<'a, I: Io> Twins<'a, I> {
         }
     }
 
-    fn writer(&self, author: Option<&[u8]>) -> TwinWriter {
+    fn writer(&self, author: Option<&[u8]>) -> CopyWriter {
         match author {
-            None => TwinWriter::Local,
-            Some(author) if self.rivals.iter().any(|rival| rival.as_bytes() == author) => TwinWriter::Rival,
-            Some(_) => TwinWriter::Predecessor,
+            None => CopyWriter::Local,
+            Some(author) if self.rivals.iter().any(|rival| rival.as_bytes() == author) => CopyWriter::Rival,
+            Some(_) => CopyWriter::Predecessor,
         }
     }
 
@@ -253,7 +257,7 @@ impl<'a, I: Io> Twins<'a, I> {
 
     fn origin_of(&self, message: &StoredMessage) -> Origin {
         let writer = self.writer(message.author());
-        let is_unrecorded = writer != TwinWriter::Rival && self.is_unrecorded(message);
+        let is_unrecorded = writer != CopyWriter::Rival && self.is_unrecorded(message);
         Origin { writer, filter: self.replicated_with(message), is_unrecorded }
     }
 
@@ -274,24 +278,24 @@ impl<'a, I: Io> Twins<'a, I> {
         filters.fold(wanted.clone(), |common, filter| common.intersection(filter).unwrap_or(common))
     }
 
-    /// The twins at a position.
+    /// The existing copies at a position.
     async fn find(&mut self, position: Position) -> Result<Vec<Match>, I::Error> {
         let mut matches = Vec::from_iter(self.find_message(position).await?);
         for anchor in self.anchors.get(&position).cloned().unwrap_or_default() {
             let Some(log) = self.logs.get(anchor.log) else { continue };
             let writer = self.writer(Some(log.descriptor.author.to_string().as_bytes()));
             let origin = Origin { writer, filter: log.filter.clone(), is_unrecorded: false };
-            matches.push(Match { origin: self.intern(origin), twin: Twin::Checkpoint(anchor) });
+            matches.push(Match { origin: self.intern(origin), existing_copy: ExistingCopy::Checkpoint(anchor) });
         }
         Ok(matches)
     }
 
-    /// The twin in the destination. The scan noted only each block's time range, so blocks are loaded here.
+    /// The existing copy in the destination. The scan noted only each block's time range, so blocks are loaded here.
     async fn find_message(&mut self, position: Position) -> Result<Option<Match>, I::Error> {
         loop {
             let mut messages = match self.index.lookup(position) {
                 IndexLookup::Found(IndexedMessage { local, origin }) => {
-                    return Ok(Some(Match { origin, twin: Twin::Message(local) }));
+                    return Ok(Some(Match { origin, existing_copy: ExistingCopy::Message(local) }));
                 }
                 IndexLookup::Absent => return Ok(None),
                 IndexLookup::Load(first, last) => self.target.io.read_headers(first, last),
@@ -305,25 +309,25 @@ impl<'a, I: Io> Twins<'a, I> {
         }
     }
 
-    /// Adds the log's next record to `prefix`, which collects each origin's last twins. A rival could copy one record
-    /// to hide all earlier ones. So its twin vouches for that record alone (`is_exact`): it must match the digest, and
-    /// `accepts` refuses it once any record has lacked a twin. The exception is a record that is older than its source
-    /// stream, which the log's author has itself copied from elsewhere.
+    /// Adds the log's next record to `prefix`, which collects each origin's last existing copies. A rival could copy one record
+    /// to hide all earlier ones. So its existing copy vouches for that record alone (`is_exact`): it must match the digest, and
+    /// `accepts` refuses it once any record has lacked an existing copy. The exception is a record that is older than its
+    /// source stream, which the log's author has itself copied from elsewhere.
     pub async fn compare(
         &mut self,
         record: &ManifestEntry,
-        prefix: &mut TwinPrefix<Twin>,
+        prefix: &mut CopyPrefix<ExistingCopy>,
     ) -> Result<Sighting, I::Error> {
         let mut sighting = Sighting::Missing;
-        for Match { origin, twin } in self.find(record.position).await? {
+        for Match { origin, existing_copy } in self.find(record.position).await? {
             if let Some(&Origin { writer, .. }) = self.origins.get(origin)
                 && prefix.accepts(record, writer)
-                && (!prefix.is_exact(record, writer) || self.has_digest(twin, record.digest).await?)
+                && (!prefix.is_exact(record, writer) || self.has_digest(existing_copy, record.digest).await?)
             {
-                prefix.twin(*record, origin, writer, twin);
+                prefix.existing_copy(*record, origin, writer, existing_copy);
                 // A message in the destination comes first, and says more than a checkpoint's record.
                 if matches!(sighting, Sighting::Missing) {
-                    sighting = self.sighting(record.position, origin, twin);
+                    sighting = self.sighting(record.position, origin, existing_copy);
                 }
             }
         }
@@ -338,17 +342,19 @@ impl<'a, I: Io> Twins<'a, I> {
         Ok(sighting)
     }
 
-    fn sighting(&self, position: Position, origin: usize, twin: Twin) -> Sighting {
-        let local = match twin {
-            Twin::Message(local) => local,
-            Twin::Checkpoint(anchor) => return Sighting::Settled(self.logs.get(anchor.log).map(|log| log.local)),
+    fn sighting(&self, position: Position, origin: usize, existing_copy: ExistingCopy) -> Sighting {
+        let local = match existing_copy {
+            ExistingCopy::Message(local) => local,
+            ExistingCopy::Checkpoint(anchor) => {
+                return Sighting::Settled(self.logs.get(anchor.log).map(|log| log.local));
+            }
         };
         let lacks_checkpoint = |origin: &&Origin| {
-            origin.writer == TwinWriter::Predecessor
+            origin.writer == CopyWriter::Predecessor
                 && !self.logs.iter().any(|log| precedes(position, log.through) && log.filter.covers(&origin.filter))
         };
         let is_since_subscribed = self.first_since_subscribed.is_some_and(|first| first <= local);
-        let is_unattributed = self.newest_unattributed_twin >= Some(position.time);
+        let is_unattributed = self.newest_unattributed_copy >= Some(position.time);
         match self.origins.get(origin).filter(lacks_checkpoint) {
             Some(Origin { filter, .. }) if is_since_subscribed => {
                 let checkpoints = self.logs.iter().filter(|log| log.local < local && log.filter.covers(filter));
@@ -362,34 +368,35 @@ impl<'a, I: Io> Twins<'a, I> {
         }
     }
 
-    pub async fn has_digest(&self, twin: Twin, digest: Digest) -> Result<bool, I::Error> {
-        let local = match twin {
-            Twin::Checkpoint(anchor) => return Ok(anchor.digest == digest),
-            Twin::Message(local) => local,
+    pub async fn has_digest(&self, existing_copy: ExistingCopy, digest: Digest) -> Result<bool, I::Error> {
+        let local = match existing_copy {
+            ExistingCopy::Checkpoint(anchor) => return Ok(anchor.digest == digest),
+            ExistingCopy::Message(local) => local,
         };
         let Some(message) = self.target.io.message(local).await? else { return Ok(false) };
         let restored = headers::restore(&message.headers).map(|(block, _)| block);
         let block = restored.as_deref().unwrap_or(&message.headers);
         Ok(CanonicalRecord::encode(self.target.source_subject(&message), block, &message.payload)
-            .is_ok_and(|twin| twin.digest() == digest))
+            .is_ok_and(|existing_copy| existing_copy.digest() == digest))
     }
 
-    /// Whether the destination has not lost the message that a twin stands for, as it can when it is truncated.
-    async fn is_stored(&self, twin: Twin) -> Result<bool, I::Error> {
-        let Twin::Checkpoint(anchor) = twin else { return Ok(true) };
+    /// Whether the destination has not lost the message that an existing copy stands for, as it can when it is truncated.
+    async fn is_stored(&self, existing_copy: ExistingCopy) -> Result<bool, I::Error> {
+        let ExistingCopy::Checkpoint(anchor) = existing_copy else { return Ok(true) };
         let Some(log) = self.logs.get(anchor.log) else { return Ok(false) };
         log.is_stored(self.target.io).await
     }
 
-    /// The watermark of each origin: the latest of its candidate twins that passes verification and is still stored.
-    async fn last_twins(&self, prefix: TwinPrefix<Twin>) -> Result<Watermarks, I::Error> {
+    /// The watermark of each origin: the latest of its candidate existing copies that passes verification and is still stored.
+    async fn last_copies(&self, prefix: CopyPrefix<ExistingCopy>) -> Result<Watermarks, I::Error> {
         let mut watermarks = Watermarks::default();
         for (origin, candidates) in prefix.finish() {
             let Some(Origin { filter, is_unrecorded, .. }) = self.origins.get(origin) else { continue };
             let kind = if *is_unrecorded { &mut watermarks.unrecorded } else { &mut watermarks.verified };
             for candidate in candidates {
-                if (!candidate.needs_verification || self.has_digest(candidate.twin, candidate.record.digest).await?)
-                    && self.is_stored(candidate.twin).await?
+                if (!candidate.needs_verification
+                    || self.has_digest(candidate.existing_copy, candidate.record.digest).await?)
+                    && self.is_stored(candidate.existing_copy).await?
                 {
                     kind.push(Watermark { filter: filter.clone(), through: candidate.record.position });
                     break;
@@ -399,10 +406,10 @@ impl<'a, I: Io> Twins<'a, I> {
         Ok(watermarks)
     }
 
-    /// The watermarks of all twins. A checkpoint's last records may all have other subjects than this log's, so its
+    /// The watermarks of all existing copies. A checkpoint's last records may all have other subjects than this log's, so its
     /// earlier commits are searched for the last record that it should cover.
-    pub async fn watermarks(&self, prefix: TwinPrefix<Twin>) -> Result<Watermarks, I::Error> {
-        let Watermarks { mut verified, mut unverified, unrecorded } = self.last_twins(prefix).await?;
+    pub async fn watermarks(&self, prefix: CopyPrefix<ExistingCopy>) -> Result<Watermarks, I::Error> {
+        let Watermarks { mut verified, mut unverified, unrecorded } = self.last_copies(prefix).await?;
         for Namesake { log, evidence } in &self.namesakes {
             let Some((log, last)) = self.logs.get(*log).zip(evidence.last) else { continue };
             let is_covered = verified.iter().any(|watermark| watermark.covers(last.position, &log.filter));
