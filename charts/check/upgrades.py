@@ -8,10 +8,11 @@ import cluster
 import yaml
 from api_access import daemon, secret_files
 from availability import ROLLING, toleration_seconds
-from common import CHART, KUBERNETES, check, say
+from common import CHART, KEY_A, KUBERNETES, check, say
 from rendering import IMAGE, Chart, component, only
 
 TOKEN_SECRET = "link-rhio-api-token"
+RELAY = ["--set", "relay.enabled=true,relay.tls.existingSecret=relay-tls", "--set", f"relay.nodes={{{KEY_A}}}"]
 
 
 def render(chart: Chart, copy: Path, version: str, *values: str) -> list[Any]:
@@ -38,6 +39,18 @@ def check_token(version: str, objects: list[Any]) -> None:
     check(token == f"{TOKEN_SECRET}/token", f"after an upgrade from {version}, the token is {token}")
 
 
+def check_relay(chart: Chart, copy: Path, version: str) -> None:
+    """Released charts stored `requireBoundLogin: false` as their default, so it is no choice of the user."""
+
+    def requires_bound_login(*values: str) -> bool:
+        objects = render(chart, copy, version, *RELAY, *values)
+        config = only([item for item in objects if component(item) == "relay"], "ConfigMap")["data"]["config.yaml"]
+        return yaml.safe_load(config)["relay"]["require_bound_login"] is True
+
+    check(requires_bound_login(), f"with the values of {version}, the relay admits unbound logins")
+    check(not requires_bound_login("--set", "relay.allowUnboundLogin=true"), "relay.allowUnboundLogin has no effect")
+
+
 def check_all(chart: Chart, binary: str, work: Path) -> None:
     copy = work / "reused"
     shutil.copytree(CHART, copy)
@@ -45,7 +58,9 @@ def check_all(chart: Chart, binary: str, work: Path) -> None:
         objects = render(chart, copy, file.stem)
         check_defaults(file.stem, objects)
         check_token(file.stem, objects)
+    for version in ("0.3.0", "0.6.0"):
+        check_relay(chart, copy, version)
     check_token("0.6.0", render(chart, copy, "0.6.0", "--set", "privateKey.existingSecret=key"))
     upgraded = [item for item in render(chart, copy, "0.6.0") if component(item) == "daemon"]
     cluster.run_one("upgraded-from-0.6.0", upgraded, binary, work)
-    say("the values of released charts get the new defaults, and an API that only the new token opens")
+    say("the values of released charts get the new defaults, a closed relay, and an API that only the new token opens")

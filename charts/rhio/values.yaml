@@ -337,8 +337,8 @@ relay:
       key: tls.key
   # Every URL under which nodes list the relay. Behind an ingress, nodes bind their login to it.
   urls: []
-  # Refuse logins that another relay could have obtained from a node. Needs a certificate or urls.
-  requireBoundLogin: true
+  # Accept logins that another relay could have obtained from a node. Without this, the relay needs a certificate or urls.
+  allowUnboundLogin: false
   # Also admit the nodes that one of relay.nodes has invited.
   admitInvited: false
   # Rate limit per node, such as 10Mbit/s. Empty: no limit.

@@ -5,7 +5,6 @@ relay:
     - 197f6b23e16c8532c6abc838facd5ea789be0c76b2920334039bfa8b3d368d61
   tls: { existingSecret: relay-tls }
   urls: ["https://relay.example.org"]
-  requireBoundLogin: true
   admitInvited: true
   maxRate: 10Mbit/s
   service: { type: LoadBalancer }

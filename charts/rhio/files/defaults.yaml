@@ -142,7 +142,7 @@ relay:
     existingSecret: ''
     keys: {cert: tls.crt, key: tls.key}
   urls: []
-  requireBoundLogin: true
+  allowUnboundLogin: false
   admitInvited: false
   maxRate: ''
   maxConnections: 1024

@@ -4,7 +4,7 @@ what is missing restricts nothing.
 */}}
 {{- define "rhio.checkEmptyValues" -}}
 {{- /* `helm upgrade --reuse-values` from an older chart lacks a flag together with the sibling that is named here. */}}
-{{- range list (list "networkPolicy" "enabled" "httpFrom") (list "api" "requireToken" "tls") (list "relay" "requireBoundLogin" "urls") }}
+{{- range list (list "networkPolicy" "enabled" "httpFrom") (list "api" "requireToken" "tls") }}
 {{- $section := get $.Values (first .) | default dict }}
 {{- if and (hasKey $section (last .)) (not (kindIs "bool" (get $section (index . 1)))) }}
 {{- fail (printf "%s.%s has no value. Set it to true or false." (first .) (index . 1)) }}

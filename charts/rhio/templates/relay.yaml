@@ -9,7 +9,7 @@
 {{- with $relay.urls }}
 {{- $_ := set $settings "urls" . }}
 {{- end }}
-{{- $_ := set $settings "require_bound_login" (ne (toString $relay.requireBoundLogin) "false") }}
+{{- $_ := set $settings "require_bound_login" (not $relay.allowUnboundLogin) }}
 {{- if and $settings.require_bound_login (not (or $settings.tls $settings.urls)) }}
 {{- fail "relay.urls is required without relay.tls.existingSecret: list the URLs under which nodes reach the relay." }}
 {{- end }}
