@@ -33,7 +33,7 @@ pub struct Faults {
     /// A process is killed and started again.
     pub mean_kill: u64,
     /// A second process with the same key runs for a while.
-    pub mean_copy: u64,
+    pub mean_twin: u64,
     /// The connections of a process to NATS break.
     pub mean_blip: u64,
     /// NATS is killed and started again; nothing is lost.

@@ -280,7 +280,7 @@ impl Faults {
             hole: rate(rng, 500),
             declined_batch: 0,
             mean_kill: mean(rng, 600, 5, 60),
-            mean_copy: mean(rng, 250, 20, 100),
+            mean_twin: mean(rng, 250, 20, 100),
             mean_blip: mean(rng, 400, 5, 60),
             mean_restart: mean(rng, 400, 10, 100),
             mean_cut: mean(rng, 500, 15, 100),

@@ -86,7 +86,7 @@ impl Config {
                 buckets.follow = true;
                 buckets.keys = 2;
                 buckets.mean_change = SECOND / 10;
-                self.faults.mean_copy = SECOND;
+                self.faults.mean_twin = SECOND;
             }
             (Some(Broken::SignFromFailedIndex | Broken::IgnoreIndexFailure), Some(buckets)) => {
                 // The store must fail while a compaction or a task reads from it.

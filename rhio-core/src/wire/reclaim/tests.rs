@@ -93,7 +93,7 @@ fn reclaim(responses: Vec<ReplicaResponse>, capacity: usize) -> (Result<ReclaimO
     let mut stream = Stream { commits: Vec::new(), capacity };
     let outcome = poll_ready(take_back(&descriptor(), &mut tail, &mut replica, &mut stream));
     let pull = replica.request.unwrap();
-    assert_eq!((pull.next, pull.present, pull.want), (OpSeq(2), Some(log[1].hash()), Want::Settle));
+    assert_eq!((pull.next, pull.previous, pull.want), (OpSeq(2), Some(log[1].hash()), Want::Settle));
     let stored: Vec<_> = stream.commits.iter().flat_map(|commit| &commit.operations).collect();
     let expected: Vec<_> = log[2..2 + stored.len()].iter().map(Operation::raw).collect();
     assert_eq!(stored, expected, "only the log's operations are appended");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use common::ha::FAILOVER;
 use common::s3_proxy::{Fate, S3Proxy};
-use rhio_blobs::bucket::{Condition, Content, Labels};
+use rhio_blobs::bucket::{Condition, Content, ObjectMetadata};
 use rhio_blobs::outboard::OutboardStore;
 use rhio_config::{Environment, Overrides, load_from};
 use rhio_core::object::ObjectKey;
@@ -26,11 +26,11 @@ async fn a_lost_lease_ends_retries_and_refuses_every_mutation() {
     let lease = Lease::new(1, false, tokio::time::Instant::now() + FAILOVER);
     let bucket = store.for_term(lease.clone(), CancellationToken::new()).bucket_in("inbox", "").unwrap();
     let key = ObjectKey::new("key").unwrap();
-    let labels = Labels::default();
+    let metadata = ObjectMetadata::default();
     let any = Condition::None;
     let body = || Content::from_bytes("content".into());
-    let etag = bucket.put(&key, body(), &labels, &any).await.unwrap().what;
-    let upload = bucket.begin(&key, &labels).await.unwrap();
+    let etag = bucket.put(&key, body(), &metadata, &any).await.unwrap().what;
+    let upload = bucket.begin(&key, &metadata).await.unwrap();
     let part = bucket.put_part(&upload, 1, 0, body()).await.unwrap().what;
 
     let before = proxy.requests().len();
@@ -41,9 +41,9 @@ async fn a_lost_lease_ends_retries_and_refuses_every_mutation() {
     for error in [
         bucket.delete(&key).await.err(),
         bucket.delete_version(&key, &etag).await.err(),
-        bucket.put(&key, body(), &labels, &any).await.err(),
-        bucket.copy((&key, &etag), &key, &labels, &any).await.err(),
-        bucket.begin(&key, &labels).await.err(),
+        bucket.put(&key, body(), &metadata, &any).await.err(),
+        bucket.copy((&key, &etag), &key, &metadata, &any).await.err(),
+        bucket.begin(&key, &metadata).await.err(),
         bucket.put_part(&upload, 1, 0, body()).await.err(),
         bucket.complete(&upload, &[part], &any).await.err(),
         bucket.abort(&upload).await.err(),

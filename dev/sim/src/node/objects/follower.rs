@@ -16,9 +16,9 @@ use rhio_objects_proto::subscriber::transfer_plan::{Outcome, PriorState, Task, T
 use super::BUCKET;
 use super::commits::{CatalogCommit, Unappended};
 use super::fetcher::Fetcher;
+use super::held::{Copied, Unread, recover, rule};
 use super::index::{IndexAccess, SaveTimer};
 use super::journal::Journal;
-use super::replica::{Copied, Unread, recover, rule};
 use crate::base::{MS, NodeId, SECOND};
 use crate::broken::Broken;
 use crate::bucket::client::Failed;
