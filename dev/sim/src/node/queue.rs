@@ -139,7 +139,7 @@ impl QueueReader {
     /// Only acknowledgements remove messages here, so no loss may be counted, unless they were a twin's.
     fn count_gap(&mut self, ingest: &mut Ingest<u64>, next: Position) {
         let gone = self.gaps.gone_before(next);
-        let is_alone = self.broken.is_none() && self.cx.with(|w| w.config.faults.mean_copy == 0);
+        let is_alone = self.broken.is_none() && self.cx.with(|w| w.config.faults.mean_twin == 0);
         if let Some(gap) = ingest.gap(next, gone).filter(|gap| is_alone && gap.count > 0) {
             self.cx.with(|w| {
                 w.history
