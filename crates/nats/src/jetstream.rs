@@ -26,6 +26,7 @@ mod error;
 pub mod facts;
 pub mod limits;
 mod raw;
+mod recreation;
 pub mod settings;
 mod stream;
 pub(crate) mod stream_info;
@@ -38,6 +39,7 @@ pub use error::Error;
 pub(crate) use error::Kind as ErrorKind;
 use error::Operation;
 pub(crate) use raw::{DeleteMode, RawRequests};
+use recreation::KnownStreams;
 pub(crate) use stream::{Detail, Stream, StreamDetails};
 use types::{Account, ApiError, StreamConfig};
 use wire::{Api, StreamNames};
@@ -51,6 +53,7 @@ pub(crate) struct JetStream {
     connection: Arc<Reconnecting>,
     pool: Arc<Pool>,
     api: Arc<Api>,
+    known_streams: Arc<KnownStreams>,
     /// For requests on the reconnecting connection. `None` is its default of 10 s.
     timeout: Option<Duration>,
 }
@@ -58,7 +61,7 @@ pub(crate) struct JetStream {
 impl JetStream {
     /// The API of the configured domain.
     pub fn new(connection: Arc<Reconnecting>, pool: Arc<Pool>) -> Self {
-        Self { api: Arc::new(Api::new(&pool.servers)), connection, pool, timeout: None }
+        Self { api: Arc::new(Api::new(&pool.servers)), connection, pool, known_streams: Arc::default(), timeout: None }
     }
 
     pub fn with_timeout(&self, timeout: Duration) -> Self {
@@ -137,9 +140,7 @@ impl JetStream {
     /// Sends `STREAM.<verb>` about one stream, for callers that keep its configuration as JSON.
     pub async fn stream_call<T: DeserializeOwned>(&self, verb: &str, name: &str, body: &Value) -> Result<T, Error> {
         let operation = if verb == "INFO" { Operation::OpenStream } else { Operation::Modify };
-        operation.check_name(name)?;
-        let request = format!("STREAM.{verb}.{name}");
-        self.request(operation, &request, body).await
+        self.request_about(operation, verb, name, body).await
     }
 
     async fn stream_request(
@@ -149,9 +150,25 @@ impl JetStream {
         name: &str,
         body: &(impl Serialize + Sync),
     ) -> Result<Stream, Error> {
-        operation.check_name(name)?;
-        let info = self.request(operation, &format!("STREAM.{verb}.{name}"), body).await?;
+        let info = self.request_about(operation, verb, name, body).await?;
         Ok(Stream { jetstream: self.clone(), info: Arc::new(info) })
+    }
+
+    async fn request_about<T: DeserializeOwned>(
+        &self,
+        operation: Operation,
+        verb: &str,
+        name: &str,
+        body: &(impl Serialize + Sync),
+    ) -> Result<T, Error> {
+        operation.check_name(name)?;
+        let response = match verb {
+            "CREATE" => self.create(operation, name, serde_json::to_value(body)?).await?,
+            _ => self.send(operation, &format!("STREAM.{verb}.{name}"), body).await?,
+        };
+        let outcome = parse(operation, &response);
+        self.known_streams.record(verb, name, outcome.as_ref().err());
+        outcome
     }
 
     async fn request<T: DeserializeOwned>(

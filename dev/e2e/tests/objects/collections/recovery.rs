@@ -1,6 +1,8 @@
 //! What a site serves and reports after it lost deltas, or when it cannot resolve a member.
 
 use common::SOON;
+use common::admin::{api, info};
+use common::buckets::copy_files;
 use futures_util::StreamExt;
 use serde_json::{Value, json};
 use testkit::eventually;
@@ -82,6 +84,61 @@ async fn connected_sites_hide_a_loss_from_clients_and_watchers_and_log_each() {
         assert_eq!(site.get("/collections/c/ids").await["ids"], json!(["a", "b", "c"]));
     }
     finish([a, b, c]).await;
+}
+
+/// Also after a restart of NATS, which shows that the stream has its files.
+async fn assert_recovered(a: &mut Site) {
+    patch(a, "b", 1).await;
+    a.wait_for("/collections/c/deltas/count", |count| count["count"] == 3).await;
+    a.rhio.terminate().await;
+    a.nats.kill();
+    a.nats.restart().await;
+    assert_eq!(a.stream_len(DELTAS).await, 3);
+    a.start().await;
+}
+
+#[tokio::test]
+async fn a_stream_is_not_created_while_nats_deletes_it() {
+    let [mut a, b] = filled(["a", "b"]).await;
+    // On a busy machine, the delete can outlast rhio's pause.
+    a.rhio.allow_event("stream_files_lost");
+    // They prolong the delete.
+    let client = a.client().await;
+    for number in 0..400 {
+        let config = json!({"durable_name": format!("c{number}"), "ack_policy": "explicit"});
+        api(&client, &format!("CONSUMER.CREATE.{DELTAS}.c{number}"), json!({"stream_name": DELTAS, "config": config}))
+            .await;
+    }
+    let mark = a.rhio.log_mark();
+    common::delete_stream(&a, DELTAS).await;
+    a.rhio.wait_for_event_after(mark, LOST, SOON).await;
+    assert_recovered(&mut a).await;
+    finish([a, b]).await;
+}
+
+#[tokio::test]
+async fn a_stream_that_loses_its_files_to_an_earlier_delete_is_created_again() {
+    let [mut a, b] = filled(["a", "b"]).await;
+    a.rhio.allow_event("stream_files_lost");
+    a.rhio.terminate().await;
+    // The server is as in the middle of a delete: the stream is gone, and its folder is not.
+    let folder = a.nats.store_path().join("jetstream/$G/streams").join(DELTAS);
+    let copy = tempfile::tempdir().unwrap();
+    copy_files("-a", &folder, copy.path());
+    common::delete_stream(&a, DELTAS).await;
+    std::fs::create_dir_all(&folder).unwrap();
+    copy_files("-a", copy.path(), &folder);
+
+    let client = a.client().await;
+    let end_the_delete = async {
+        let info = api(&client, &format!("STREAM.INFO.{DELTAS}"), Value::Null).await;
+        assert_eq!(info["state"]["messages"], 2, "the new stream has taken over the folder");
+        std::fs::rename(&folder, folder.with_file_name(".deleted")).unwrap();
+    };
+    tokio::join!(a.start(), end_the_delete);
+    assert_recovered(&mut a).await;
+    assert_eq!(info(&a, DELTAS).await["state"]["last_seq"], 3);
+    finish([a, b]).await;
 }
 
 #[tokio::test]
