@@ -30,6 +30,7 @@ pub mod range;
 pub mod scan;
 pub mod single;
 
+pub use large::needs_direct_get;
 pub(crate) use ordered::first_stored_after;
 pub use ordered::{Start, StreamReader};
 
@@ -57,8 +58,8 @@ pub enum ReadError {
     )]
     BinarySubject(u64),
     #[error(
-        "stream '{0}' has messages above three quarters of max_payload, which would close the leaf node link; set \
-         allow_direct on the stream and permit DIRECT.GET"
+        "stream '{0}' may have a message above two thirds of max_payload, and reading that would close the leaf node link; \
+         set allow_direct on the stream and permit DIRECT.GET, or set its max_msg_size below that size"
     )]
     NeedsDirectGet(String),
     /// A delivery has this reply subject, which does not give the message's sequence number and time.

@@ -57,6 +57,7 @@ pub struct StreamFacts {
     pub allow_schedules: bool,
     /// It accepts fast-ingest batches.
     pub allow_batched: bool,
+    pub allow_direct: bool,
     pub no_ack: bool,
     pub deny_delete: bool,
     /// It publishes stored messages again, with their headers.
@@ -105,6 +106,7 @@ impl From<&StreamInfo> for StreamFacts {
             has_delete_markers: config.subject_delete_marker_ttl.is_some_and(|ttl| !ttl.is_zero()),
             allow_schedules: config.allow_message_schedules,
             allow_batched: config.allow_batch_publish,
+            allow_direct: config.allow_direct,
             no_ack: config.no_ack,
             deny_delete: config.deny_delete,
             republishes: config.republish.is_some(),

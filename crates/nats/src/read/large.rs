@@ -17,6 +17,7 @@ use crate::client::Client;
 use crate::connection::AskError;
 use crate::connection::protocol::headers;
 use crate::jetstream::Stream;
+use crate::jetstream::facts::{Retention, StreamFacts};
 use crate::jetstream::stream_info::StreamSummary;
 use crate::jetstream::types::RetentionPolicy;
 use crate::jetstream::wire::{Lookup, StoredMessage};
@@ -28,6 +29,7 @@ const MAX_CONSUMERS: usize = 8;
 const MAX_SCANNED: u64 = 4096;
 
 /// The message of each lookup, if it is known to be large. The leader is asked for the others.
+/// Fails if it cannot find out which are large.
 pub(super) async fn read(
     client: &Client,
     stream: &str,
@@ -51,12 +53,16 @@ pub(super) async fn read(
             found => return found,
         }
     }
-    // NATS does not tell the size of one message, but some message has at least the average.
-    let average = info.state.bytes.checked_div(info.state.messages).unwrap_or_default();
-    if average > client.max_payload() as u64 / 4 * 3 {
-        return Err(ReadError::NeedsDirectGet(stream.to_owned()));
-    }
-    Ok(vec![None; lookups.len()])
+    // NATS does not tell the size of one message, so any of them may be large.
+    Err(ReadError::NeedsDirectGet(stream.to_owned()))
+}
+
+/// Whether reads of this stream are refused once its messages together are large.
+pub fn needs_direct_get(client: &Client, stream: &StreamFacts) -> bool {
+    client.is_remote_domain()
+        && stream.retention != Retention::Limits
+        && !stream.allow_direct
+        && is_large(client, stream.max_message_size.unwrap_or(u64::MAX))
 }
 
 pub(super) fn is_large_message(client: &Client, message: &StoredMessage) -> bool {

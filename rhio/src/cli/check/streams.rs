@@ -7,9 +7,11 @@ use rhio_config::{Publish, PublishSubject, SubscribeSubject};
 use rhio_core::settings::patterns::{NODE_VARIABLE, matches};
 use rhio_core::shell::quoted;
 use rhio_core::subject::Filter;
+use rhio_nats::client::Client;
 use rhio_nats::client::inspector::AccountInspector;
 use rhio_nats::jetstream::facts::{Retention, StreamFacts};
 use rhio_nats::jetstream::limits;
+use rhio_nats::read::needs_direct_get;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_router::{Diagnostic, ErrorCode};
@@ -72,7 +74,10 @@ async fn published(env: &Environment, entry: &PublishSubject) -> CheckResult {
             }
             let inspector = AccountInspector::new(client, REQUEST_TIMEOUT);
             let storage = queue_storage::check(&inspector, &env.config.nats, &stream).await;
-            storage.into_iter().fold(source_remarks(&about, &stream), CheckResult::and)
+            storage
+                .into_iter()
+                .chain(direct_get(client, &stream))
+                .fold(source_remarks(&about, &stream), CheckResult::and)
         }
         Ok(Err(SourceError::Missing(_))) if is_created(env, &entry.stream) => {
             CheckResult::ok(format!("{about}: will be created by a subscription"))
@@ -84,6 +89,15 @@ async fn published(env: &Environment, entry: &PublishSubject) -> CheckResult {
         Ok(Err(error)) => CheckResult::fail(format!("{about}: {error}"), ErrorCode::from(&error).remedy()),
         Err(_) => CheckResult::fail(format!("{about}: JetStream request timed out"), "see the JetStream check"),
     }
+}
+
+fn direct_get(client: &Client, stream: &StreamFacts) -> Option<CheckResult> {
+    needs_direct_get(client, stream).then(|| {
+        CheckResult::warn(
+            "across a leaf node link, rhio cannot look up messages in a large backlog of this queue without allow_direct",
+            format!("nats stream edit {} --allow-direct", quoted(&stream.name)),
+        )
+    })
 }
 
 /// The start of a sentence about an entry.
@@ -225,7 +239,8 @@ pub(super) async fn subscribed(env: &Environment, entry: &SubscribeSubject) -> C
             let writes = format!(" (writes: {strategy}; {capabilities})");
             let remarks = sink_remarks(&format!("{about}{writes}"), entry, &stream, overlapping).aside(writes);
             let remarks = remarks.and(destination.guarantees());
-            evictions(&stream).into_iter().chain(consumer_problem(entry, &stream)).fold(remarks, CheckResult::and)
+            let problems = [evictions(&stream), consumer_problem(entry, &stream), direct_get(client, &stream)];
+            problems.into_iter().flatten().fold(remarks, CheckResult::and)
         }
         Ok(Err(SinkError::Missing(_))) if is_created(env, &entry.stream) => {
             to_be_created(&about, &AccountInspector::new(client, REQUEST_TIMEOUT), &entry.stream).await

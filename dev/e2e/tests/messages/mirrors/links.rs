@@ -126,24 +126,44 @@ async fn a_mirror_of_large_messages_does_not_close_the_authors_link() {
 }
 
 #[tokio::test]
-async fn a_queue_of_large_jobs_waits_for_direct_get() {
+async fn a_queue_that_may_have_a_large_job_waits_for_direct_get() {
     let ((mut a, leaf), mut b) = tokio::join!(behind_link("a"), standby(NatsOptions::new()));
     a.create_stream_with("Q", &["q"], json!({"retention": "workqueue", "allow_direct": false})).await;
+    // The average is small.
+    send(&a.client().await, "q", 0..20).await;
     publish(&a, "q", &[], large(1)).await;
+    // This one is larger in all, but its limit rules out a large job.
+    let bounded = json!({"retention": "workqueue", "allow_direct": false, "max_msg_size": MAX_PAYLOAD / 2});
+    a.create_stream_with("BOUNDED", &["bounded"], bounded).await;
+    for fill in 0..5 {
+        publish(&a, "bounded", &[], vec![fill; MAX_PAYLOAD / 3]).await;
+    }
     pair(&mut a, &mut b);
     for site in [&mut a, &mut b] {
         site.rhio.allow_events(["stream-failed", "source-unavailable"]);
     }
     start(&mut a, &mut b).await;
     eventually!(SOON, "the cause", {
+        assert_link_stayed(&leaf);
         let statuses = [a.rhio.get("/api/v1/status").await.json(), b.rhio.get("/api/v1/status").await.json()];
         let statuses = json!(statuses).to_string();
         if statuses.contains("set allow_direct") { Ok(()) } else { Err(statuses) }
     });
+    identical(&a, &b, "BOUNDED").await;
     update_stream(&a, "Q", json!({"allow_direct": true})).await;
     identical(&a, &b, "Q").await;
     assert_link_stayed(&leaf);
     finish(a, b).await;
+}
+
+#[tokio::test]
+async fn check_names_a_queue_that_needs_direct_get() {
+    let (mut a, _leaf) = behind_link("a").await;
+    a.create_stream_with("Q", &["q"], json!({"retention": "workqueue", "allow_direct": false})).await;
+    a.publish("q", "Q");
+    entries::finding(&entries::findings(&a).await, "publish_stream", "warn", "without allow_direct");
+    update_stream(&a, "Q", json!({"allow_direct": true})).await;
+    assert!(!json!(entries::findings(&a).await).to_string().contains("allow_direct"));
 }
 
 #[tokio::test]
