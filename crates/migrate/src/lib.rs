@@ -1,7 +1,9 @@
 //! Brings the state stream to the current format, before the data path starts.
 //!
-//! The only old format is format 1, that of release 0.1. Releases 0.2 to 0.6 read it in place and purged it log by log,
-//! so they may have left any part of it.
+//! Releases before 0.7 did not sign their joined peers, which [`roster`] does once.
+//!
+//! The only old format of logs is format 1, that of release 0.1. Releases 0.2 to 0.6 read it in place and purged it log
+//! by log, so they may have left any part of it.
 //!
 //! | log | what is needed of it | what replaces it |
 //! | --- | --- | --- |
@@ -17,6 +19,7 @@
 mod copy;
 mod format1;
 mod queue;
+pub mod roster;
 
 use rhio_core::log::descriptor::Kind;
 use rhio_nats::client::Client;
@@ -28,12 +31,12 @@ use format1::descriptor::OldLog;
 /// Tests crash here, after each write and purge.
 const FAIL_POINT: &str = "migration-step";
 
-/// Whether the node has state in an old format. It takes two requests, and changes nothing.
+/// Whether the node has logs in an old format. It takes two requests, and changes nothing.
 pub async fn is_needed(state: &StateStore) -> Result<bool, StateError> {
     Ok(format1::next_descriptor(state).await?.is_some())
 }
 
-/// Migrates all of the node's state. It may be called again after an error or a cancellation.
+/// Migrates all of the node's logs. It may be called again after an error or a cancellation.
 pub async fn run(client: &Client, state: &StateStore) -> Result<(), StateError> {
     let mut migrated = None;
     while let Some((kind, message)) = format1::next_descriptor(state).await? {

@@ -17,8 +17,8 @@ const MAX_OPEN_INVITES: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Roster {
-    /// Incremented by each write. If the stored version is behind the one in memory, the record was lost or restored
-    /// from a backup.
+    /// Raised by each write, at least to the time in milliseconds, so that it also rises across a loss of the record. If the
+    /// stored version is behind the one in memory, the record was lost, restored from a backup or replayed.
     pub version: u64,
     peers: Vec<Peer>,
     invites: Vec<Invite>,

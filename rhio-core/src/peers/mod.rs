@@ -8,3 +8,4 @@ pub mod introduction;
 pub mod limits;
 pub mod mdns;
 pub mod record;
+pub mod stored_roster;

@@ -104,7 +104,7 @@ impl Instance {
             services.reconcile(config);
             return Ok(());
         }
-        if !clients.nats.migrate(&lease, &self.host.overview.checks).await {
+        if !clients.nats.migrate(&lease, &self.host.key, self.host.outboards.dir(), &self.host.overview.checks).await {
             // The term has ended, so the election reports another role next.
             return Ok(());
         }

@@ -2,10 +2,12 @@
 //! state of earlier releases.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use p2panda_core::SigningKey;
 use rhio_core::backoff::Delays;
 use rhio_core::id::PublicKey;
 use rhio_core::throttle::Throttle;
@@ -35,15 +37,18 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub struct Connection {
     pub client: Client,
     pub state: Arc<StateStore>,
-    /// Whether the state stream had an old format when it was opened. If not, a takeover need not look again.
-    had_old_format: bool,
+    /// Whether the state stream had old logs when it was opened. If not, a takeover need not look again.
+    had_old_logs: bool,
+    /// Whether its joined peers were signed then. If so, unsigned ones at a takeover are not from an earlier release.
+    had_signed_peers: bool,
 }
 
 impl Connection {
     async fn open(client: &Client, config: &rhio_config::Nats, me: PublicKey) -> Result<Self, StateError> {
         let state = StateStore::open(client, &config.state, me).await?;
-        let had_old_format = Box::pin(rhio_migrate::is_needed(&state)).await?;
-        Ok(Self { client: client.clone(), state: Arc::new(state), had_old_format })
+        let had_old_logs = Box::pin(rhio_migrate::is_needed(&state)).await?;
+        let had_signed_peers = Box::pin(rhio_migrate::roster::is_signed(&state)).await?;
+        Ok(Self { client: client.clone(), state: Arc::new(state), had_old_logs, had_signed_peers })
     }
 
     /// Retries until it succeeds. A wrong password is retried too: it may be corrected on the server.
@@ -77,13 +82,10 @@ impl Connection {
 
     /// Brings the state stream to the current format, and retries while the lease lasts. Returns whether it has that
     /// format. Only the leader may call it, because a leader of an earlier release reads the old format in place.
-    pub async fn migrate(&self, lease: &Lease, checks: &Checks) -> bool {
-        if !self.had_old_format {
-            return true;
-        }
+    pub async fn migrate(&self, lease: &Lease, key: &SigningKey, blobs_dir: &Path, checks: &Checks) -> bool {
         let mut retry = Retry::new(checks, Subject::State);
         let migrating = async {
-            while let Err(failure) = Box::pin(rhio_migrate::run(&self.client, &self.state)).await {
+            while let Err(failure) = Box::pin(self.try_migrate(key, blobs_dir)).await {
                 retry.after_state_error(&failure).await;
             }
         };
@@ -97,6 +99,13 @@ impl Connection {
             () = expiry => false,
             () = migrating => true,
         }
+    }
+
+    async fn try_migrate(&self, key: &SigningKey, blobs_dir: &Path) -> Result<(), StateError> {
+        if self.had_old_logs {
+            rhio_migrate::run(&self.client, &self.state).await?;
+        }
+        rhio_migrate::roster::sign_once(&self.state, key, blobs_dir, self.had_signed_peers).await
     }
 
     /// Makes one attempt. Nothing is created on a server that lacks one of the `required` streams.

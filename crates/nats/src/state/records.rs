@@ -161,4 +161,9 @@ impl<T: Serialize + Sync> RecordGuard<'_, T> {
     pub async fn write(&mut self, value: &T) -> Result<(), StateError> {
         self.state.update_record(&mut self.handle, value).await
     }
+
+    /// The error for a stored value that the caller rejects.
+    pub fn corrupt(&self, reason: impl std::fmt::Display) -> StateError {
+        self.state.corrupt(self.handle.seq, reason)
+    }
 }

@@ -14,6 +14,7 @@ use p2panda_core::SigningKey;
 use rhio_api::model::StandbyIndexes;
 use rhio_core::id::PublicKey;
 use rhio_core::patterns::{self, Facts};
+use rhio_core::peers::stored_roster::StoredRoster;
 use rhio_core::settings::router::DesiredEntries;
 use rhio_core::throttle::Throttle;
 use rhio_nats::state::subject::StateSubject;
@@ -175,10 +176,11 @@ impl Rounds {
         Ok(())
     }
 
-    /// The peers that joined by invite. Like the leader, it continues without them if their record is damaged.
+    /// The peers that joined by invite. Like the leader, it continues without them if their record is damaged or
+    /// not signed.
     async fn roster(&self) -> Result<Roster, StateError> {
-        match self.state.record(&StateSubject::Peers).await {
-            Ok((_, roster)) => Ok(roster.unwrap_or_default()),
+        match self.state.record::<StoredRoster>(&StateSubject::Peers).await {
+            Ok((_, stored)) => Ok(stored.and_then(|stored| stored.verify(self.state.node()).ok()).unwrap_or_default()),
             Err(StateError::Corrupt { .. }) => Ok(Roster::default()),
             Err(error) => Err(error),
         }

@@ -13,7 +13,6 @@ use rhio_core::id::PublicKey;
 use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::settings::router::{Node, Settings, check_name};
 use rhio_nats::state::StateError;
-use rhio_nats::state::subject::StateSubject;
 use rhio_net::endpoint::NetworkError;
 use rhio_net::links::{Inviter, JoinError};
 use rhio_net::protocol::join::{Proof, Verdict};
@@ -63,9 +62,8 @@ fn check_size(roster: &Roster) -> Result<(), CommandError> {
 
 impl Membership {
     pub fn new(cx: Arc<Context>, reconciler: Arc<Reconciler>, settings: &Settings, blobs_dir: &Path) -> Self {
-        let revocations = blobs_dir.join(format!("revoked-{}.json", cx.me));
         Self {
-            store: RosterStore::new(Arc::clone(&cx.state), Arc::clone(&reconciler), revocations),
+            store: RosterStore::new(Arc::clone(&cx.state), cx.key.clone(), Arc::clone(&reconciler), blobs_dir),
             cx,
             reconciler,
             network: Token::network_check(&settings.network_id),
@@ -224,7 +222,9 @@ impl Membership {
     /// Copies the joined peers of a previous key. Never automatic: in a state stream, a node's previous key cannot be
     /// distinguished from another node that shares the stream.
     pub async fn inherit(&self, previous: PublicKey) -> Result<Reply, CommandError> {
-        let stored = self.cx.state.record_of::<Roster>(previous, &StateSubject::Peers).await.map_err(state_error)?;
+        let stored = self.store.of_previous_key(previous).await.map_err(state_error)?;
+        let stored =
+            stored.map_err(|error| CommandError::conflict(format!("cannot inherit from {previous}: {error}")))?;
         let missing = || CommandError::not_found(format!("the state stream has no joined peers under key {previous}"));
         let from = stored.ok_or_else(missing)?;
         let inherit = |roster: &mut Roster, nodes: &[Node]| {

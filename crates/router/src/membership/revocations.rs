@@ -21,6 +21,9 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Revocations {
     /// Oldest first.
     revoked: Vec<Revocation>,
+    /// The latest version whose revocations no longer fit. Nothing of an earlier roster counts.
+    #[serde(default)]
+    forgotten_through: u64,
     /// A version from which the roster has [`Roster::needs_allow`], which takes access away from the remaining peer.
     needs_allow_since: Option<u64>,
 }
@@ -39,13 +42,18 @@ impl Revocations {
         let revoked: Vec<_> = before.iter().filter(|credential| !kept.contains(credential)).collect();
         self.revoked.retain(|earlier| !revoked.contains(&&earlier.credential));
         self.revoked.extend(revoked.iter().map(|it| Revocation { credential: (*it).clone(), version: after.version }));
-        self.revoked.drain(..self.revoked.len().saturating_sub(MAX_REVOCATIONS));
+        for forgotten in self.revoked.drain(..self.revoked.len().saturating_sub(MAX_REVOCATIONS)) {
+            self.forgotten_through = forgotten.version;
+        }
         !revoked.is_empty()
     }
 
     /// Repeats the revocations that a roster is too old to have. Returns whether it has changed.
     pub fn apply(&self, roster: &mut Roster) -> bool {
         let before = roster.clone();
+        if before.version < self.forgotten_through {
+            before.credentials().iter().for_each(|credential| roster.revoke(credential));
+        }
         for lost in self.revoked.iter().filter(|revocation| revocation.version > before.version) {
             roster.revoke(&lost.credential);
         }
@@ -99,4 +107,26 @@ fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(temporary, path)?;
     File::open(folder)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_roster_that_is_older_than_the_kept_revocations_admits_nobody() {
+        let mut replayed = Roster::default();
+        replayed.invite(&[], "edge", "0".into(), 10).unwrap();
+        let mut revocations = Revocations::default();
+        let mut current = Roster::default();
+        for number in 0..=MAX_REVOCATIONS {
+            current.version += 1;
+            revocations.record(&[Credential::Invite(number.to_string())], &current);
+        }
+        assert!(revocations.apply(&mut replayed));
+        assert_eq!(replayed.credentials(), []);
+
+        current.invite(&[], "edge", "new".into(), 10).unwrap();
+        assert!(!revocations.apply(&mut current));
+    }
 }

@@ -2,13 +2,16 @@
 //!
 //! A change is passed to the [`Reconciler`], which puts it into effect, only once it is durable. A background task
 //! loads the roster at startup, and writes it again from memory if the stream has lost it. What a change takes away is
-//! first added to the [revocations](super::revocations).
+//! first added to the [revocations](super::revocations). A record that the node has not signed counts as damaged.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use p2panda_core::SigningKey;
 use parking_lot::Mutex;
+use rhio_core::id::PublicKey;
+use rhio_core::peers::stored_roster::{RosterError, StoredRoster};
 use rhio_core::settings::router::Node;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{SharedRecord, StateError, StateStore};
@@ -29,28 +32,31 @@ const MAX_SILENT_FAILURES: u32 = 5;
 
 pub struct RosterStore {
     state: Arc<StateStore>,
+    key: SigningKey,
     reconciler: Arc<Reconciler>,
-    record: SharedRecord<Roster>,
+    record: SharedRecord<StoredRoster>,
     /// Notified when a write starts, because one that fails may still have been stored.
     written: Notify,
     failure: Mutex<Option<Diagnostic>>,
     revocations: OnceCell<Mutex<Revocations>>,
-    revocations_file: PathBuf,
+    /// Has the file of revocations.
+    folder: PathBuf,
     /// Why that file lacks the latest revocations. Each sync tries again.
     unsaved: Mutex<Option<Diagnostic>>,
 }
 
 impl RosterStore {
-    pub fn new(state: Arc<StateStore>, reconciler: Arc<Reconciler>, revocations_file: PathBuf) -> Self {
+    pub fn new(state: Arc<StateStore>, key: SigningKey, reconciler: Arc<Reconciler>, folder: &Path) -> Self {
         let record = SharedRecord::new(StateSubject::Peers);
         Self {
             state,
+            key,
             reconciler,
             record,
             written: Notify::new(),
             failure: Mutex::default(),
             revocations: OnceCell::new(),
-            revocations_file,
+            folder: folder.to_owned(),
             unsaved: Mutex::default(),
         }
     }
@@ -65,26 +71,44 @@ impl RosterStore {
         self.unsaved.lock().clone()
     }
 
+    fn revocations_file(&self, node: PublicKey) -> PathBuf {
+        self.folder.join(format!("revoked-{node}.json"))
+    }
+
     /// Like any file in `blobs_dir`, a damaged one is replaced.
-    async fn read_revocations(&self) -> Mutex<Revocations> {
-        let read = Revocations::read(self.revocations_file.clone()).await;
-        Mutex::new(read.unwrap_or_else(|error| {
+    async fn read_revocations(&self, node: PublicKey) -> Revocations {
+        let file = self.revocations_file(node);
+        Revocations::read(file.clone()).await.unwrap_or_else(|error| {
             warn!(
                 code = "peer_revocations_unreadable",
-                file = %self.revocations_file.display(),
+                file = %file.display(),
                 %error,
                 "failed to read the removed peers; check in `rhio peers` that a power cut has brought none back"
             );
             Revocations::default()
-        }))
+        })
     }
 
     async fn write_revocations(&self, revocations: &Mutex<Revocations>) {
         let latest = revocations.lock().clone();
-        let written = latest.write(self.revocations_file.clone()).await;
-        *self.unsaved.lock() = written.err().map(|error| {
-            Diagnostic::new(ErrorCode::BlobsDir, format!("cannot write {}: {error}", self.revocations_file.display()))
-        });
+        let file = self.revocations_file(self.state.node());
+        let written = latest.write(file.clone()).await;
+        *self.unsaved.lock() = written
+            .err()
+            .map(|error| Diagnostic::new(ErrorCode::BlobsDir, format!("cannot write {}: {error}", file.display())));
+    }
+
+    /// The roster that the node has stored under a previous key, without the peers that it has removed since.
+    pub async fn of_previous_key(
+        &self,
+        previous: PublicKey,
+    ) -> Result<Result<Option<Roster>, RosterError>, StateError> {
+        let stored = self.state.record_of::<StoredRoster>(previous, &StateSubject::Peers).await?;
+        let mut roster = stored.map(|stored| stored.verify(previous)).transpose();
+        if let Ok(Some(roster)) = &mut roster {
+            self.read_revocations(previous).await.apply(roster);
+        }
+        Ok(roster)
     }
 
     /// Applies `change`, which also gets the configured peers, to the latest roster. Nothing is stored if it fails.
@@ -92,9 +116,11 @@ impl RosterStore {
         &self,
         change: impl FnOnce(&mut Roster, &[Node]) -> Result<T, E>,
     ) -> Result<Result<T, E>, StateError> {
-        let revocations = self.revocations.get_or_init(|| self.read_revocations()).await;
+        let me = self.state.node();
+        let revocations = self.revocations.get_or_init(|| async { Mutex::new(self.read_revocations(me).await) }).await;
         let (mut record, stored) = self.record.lock(&self.state).await?;
-        let stored = stored.unwrap_or_default();
+        let stored = stored.map(|stored| stored.verify::<Roster>(me)).transpose();
+        let stored = stored.map_err(|error| record.corrupt(error))?.unwrap_or_default();
         let known = self.reconciler.with_roster(Roster::clone);
         let is_lost = stored.version < known.version;
         let mut roster = if is_lost { known } else { stored.clone() };
@@ -111,7 +137,7 @@ impl RosterStore {
         let outcome = change(&mut roster, &configured);
         roster.prune(&configured, now_millis());
         let is_change = outcome.is_ok() && roster != stored;
-        roster.version = roster.version.max(revocations.lock().version()).saturating_add(1);
+        roster.version = roster.version.max(revocations.lock().version()).saturating_add(1).max(now_millis());
         let is_revocation = is_change && revocations.lock().record(&credentials, &roster);
         let version = if is_change { roster.version } else { stored.version };
         let is_mark_changed = outcome.is_ok() && revocations.lock().record_needs_allow(roster.needs_allow, version);
@@ -120,7 +146,8 @@ impl RosterStore {
         }
         if is_change {
             self.written.notify_one();
-            record.write(&roster).await?;
+            let signed = StoredRoster::new(&self.key, &roster).map_err(|error| record.corrupt(error))?;
+            record.write(&signed).await?;
             self.reconciler.set_roster(roster);
             if is_lost {
                 warn!(

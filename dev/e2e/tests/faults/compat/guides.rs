@@ -1,13 +1,15 @@
 //! The two sites of 0.6's guide to a standby site are upgraded without a change to their configuration, and move while
 //! only one is.
 
+use std::path::Path;
+
 use common::admin::{holds, send};
 use common::buckets::{delete, put, wait_for_object, wait_until_gone};
 use common::{SOON, finish, start};
 use serde_json::Value;
 use testkit::{Cluster, eventually};
 
-use crate::compat::versions::{Version, link, site_of_0_6};
+use crate::compat::versions::{Version, link, site_of_0_6, switch};
 
 /// `docs/guides/mirrors.md` of `c9770d0b`, for Hamburg.
 const ENTRIES: &str = r#"
@@ -83,6 +85,25 @@ async fn the_standby_site_of_0_6_replicates_and_moves_after_the_upgrade() {
     replicates(&berlin, &hamburg, 2).await;
     switch_over(&berlin, &hamburg).await;
     replicates(&hamburg, &berlin, 3).await;
+    finish(berlin, hamburg).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released binary: make test-compat"]
+async fn joined_peers_survive_a_rollback_and_the_next_upgrade() {
+    let (mut berlin, hamburg) = running_sites().await;
+    upgrade(&mut berlin).await;
+    replicates(&berlin, &hamburg, 1).await;
+    switch(&mut berlin, Version::V0_6).await;
+    replicates(&berlin, &hamburg, 2).await;
+
+    // 0.6 stores the record without a signature, and the rollback's step lets the next upgrade sign it.
+    berlin.rhio.cli_ok(&["invite", "--name", "edge"]).await;
+    berlin.rhio.cli_ok(&["peers", "remove", "edge"]).await;
+    let blobs_dir = Path::new(berlin.rhio.config.blobs_dir.as_ref().unwrap());
+    std::fs::remove_file(blobs_dir.join(format!("signed-peers-{}", berlin.rhio.public_key()))).unwrap();
+    upgrade(&mut berlin).await;
+    replicates(&berlin, &hamburg, 3).await;
     finish(berlin, hamburg).await;
 }
 

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use testkit::{Cluster, LogEvent, eventually};
 
 mod defaults;
+mod forged;
 
 const NOT_JOINED: &str = "peer-not-joined";
 const REFUSALS: [&str; 4] = ["peer_unknown", "peer_join_refused", "peer_rejected_this_node", "peer-refuses-us"];
