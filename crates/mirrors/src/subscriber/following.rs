@@ -38,8 +38,8 @@ pub enum Repair {
 pub struct Following<'a> {
     session: &'a Session<'a>,
     repair: Repair,
-    /// The sequences were compared in this session.
-    has_compared: bool,
+    /// The [`Report::round`] in which this session last compared the sequences. Each `rhio wait` starts a new one.
+    compared_round: Option<u64>,
     /// What has been missing since that time.
     missing: Option<(Ranges, Instant)>,
     /// The source's and the mirror's state at the last comparison that found only held removals.
@@ -57,7 +57,7 @@ struct Verdict {
 
 impl<'a> Following<'a> {
     pub fn new(session: &'a Session<'a>, repair: Repair) -> Self {
-        Self { session, repair, has_compared: false, missing: None, held_at: None }
+        Self { session, repair, compared_round: None, missing: None, held_at: None }
     }
 
     pub async fn run(&mut self) -> Result<!, Error> {
@@ -89,7 +89,7 @@ impl<'a> Following<'a> {
         let local = local::describe(cx, &mirror.stream).await?;
         // During a backlog, the mirror's own limits have yet to remove what the source's have.
         let verdict = if has_arrived || source.is_queue() {
-            let compared = receipts.during(report, Box::pin(self.compare(&source, &local))).await?;
+            let compared = receipts.during(report, Box::pin(self.compare(&source, &local, report.round))).await?;
             session.attempted(Topic::Removals, compared)?.unwrap_or_default()
         } else {
             Verdict::default()
@@ -114,22 +114,24 @@ impl<'a> Following<'a> {
         Ok(has_arrived && verdict.is_complete && is_pruned && has_settings && has_consumers)
     }
 
-    async fn compare(&mut self, source: &Description, local: &Description) -> Result<Verdict, Error> {
+    async fn compare(&mut self, source: &Description, local: &Description, round: u64) -> Result<Verdict, Error> {
         let Session { cx, mirror, .. } = self.session;
         let states = [source.state, local.state];
+        let has_compared = self.compared_round == Some(round);
         // With holes, one missing and one extra message would leave the same shape.
-        if local.state.has_same_shape(&source.state) && (self.has_compared || source.state.holes() == 0) {
+        if local.state.has_same_shape(&source.state) && (has_compared || source.state.holes() == 0) {
             self.track_missing(Ranges::default(), source, local)?;
             removals::release(cx, mirror).await?;
             return Ok(Verdict { is_complete: true, is_pruned: true });
         }
-        if self.held_at == Some(states) && mirror.held().is_some() && !mirror.has_new_finding() {
+        if has_compared && self.held_at == Some(states) && mirror.held().is_some() && !mirror.has_new_finding() {
             return Ok(Verdict { is_complete: true, is_pruned: false });
         }
         let found = removals::compare(cx, mirror, source.state, local.state.last).await?;
-        self.has_compared = true;
         let missing = removals::unexplained_missing(&found, local);
         let is_complete = missing.is_empty();
+        // Until a difference is gone, an equal shape proves nothing.
+        self.compared_round = is_complete.then_some(round);
         self.track_missing(missing, source, local)?;
         let is_pruned = removals::apply(self.session, &found).await?;
         self.held_at = (is_complete && !is_pruned).then_some(states);

@@ -52,6 +52,27 @@ async fn wait_and_verify_succeed_only_when_the_mirror_has_everything() {
 }
 
 #[tokio::test]
+async fn a_wait_compares_the_sequences_although_the_counts_agree() {
+    let (mut a, mut b) = sites().await;
+    b.rhio.allow_events(["mirror-replacing", "mirror-incomplete"]);
+    let source = a.client().await;
+    let standby = b.client().await;
+    a.create_stream("S", &["s"]).await;
+    send(&source, "s", 0..50).await;
+    delete(&source, "S", 5).await;
+    start(&mut a, &mut b).await;
+    identical(&a, &b, "S").await;
+    a.rhio.cli_ok(&["wait", "S", "--node", "b", "--timeout", "30s"]).await;
+
+    a.rhio.pause();
+    delete(&source, "S", 10).await;
+    delete(&standby, "S", 20).await;
+    a.rhio.resume();
+    assert!(!a.rhio.cli(&["wait", "S", "--node", "b", "--timeout", "3s"]).await.status.success());
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn the_author_shows_how_far_a_mirror_is() {
     let (mut a, mut b) = sites().await;
     common::expect_departures(&mut a);
