@@ -65,6 +65,7 @@ pub fn undo<'a>(
             ensure!(cx.replication.links.get(&subscription.author).is_some(), "the other site is not connected");
         }
         ensure!(publication.view().borrow().is_some(), "its catalog is not loaded; repeat the command");
+        let _ending = cx.store.buckets().exclusive().end_drill();
         let undo = Undo { cx, publication, subscriptions, objects: OwnObjects::new(cx, publication), progress };
         progress.phase("setting the drill's objects aside", None);
         let (written, intact) = undo.set_writes_aside().await?;

@@ -85,7 +85,7 @@ impl TransferPlan {
     }
 
     /// Ends a resync after a complete listing, and returns the new lag. Missing and differing objects are requeued, and
-    /// transfers in backoff become due. This changes the progress: requeued entries are no longer settled.
+    /// tasks in backoff become due. This changes the progress: requeued entries are no longer settled.
     pub fn end_check(&mut self) -> Lag {
         let Some(resync) = self.resync.take().filter(|_| !self.catalog.is_replaying()) else { return self.lag() };
         let mut cursor = KeyCursor::default();
@@ -95,6 +95,7 @@ impl TransferPlan {
         self.selection.end_resync(self.catalog.epoch(), &mut self.losses);
         self.refusals.retry_all(&mut self.objects, &mut self.queues);
         self.queues.wake_puts();
+        self.queues.wake_removals();
         self.lag()
     }
 

@@ -188,6 +188,11 @@ impl Queues {
         [self.tiny.due(), self.small.due(), large].into_iter().flatten().min()
     }
 
+    /// Ends the backoff of all deletes.
+    pub fn wake_removals(&mut self) {
+        self.removals.wake(u64::MAX);
+    }
+
     pub fn removals_due(&self) -> Option<u64> {
         self.removals.due()
     }

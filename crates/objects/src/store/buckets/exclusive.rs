@@ -24,6 +24,8 @@ struct State {
     /// The publications with `move`. Applications write there, whatever the site's role.
     moving: Vec<Scope>,
     role: SiteRole,
+    /// How many commands are undoing a drill, whose applications have thus stopped.
+    ending_drills: usize,
 }
 
 impl ExclusiveScopes {
@@ -48,6 +50,20 @@ impl ExclusiveScopes {
         let scope = (bucket.to_owned(), prefix.to_owned());
         self.0.write().restores.push(scope.clone());
         RestoreScope { scopes: self, scope }
+    }
+
+    /// Treats a site in a drill as a standby until the result is dropped.
+    pub fn end_drill(&self) -> EndingDrill<'_> {
+        self.0.write().ending_drills += 1;
+        EndingDrill(self)
+    }
+}
+
+pub struct EndingDrill<'a>(&'a ExclusiveScopes);
+
+impl Drop for EndingDrill<'_> {
+    fn drop(&mut self) {
+        self.0.0.write().ending_drills -= 1;
     }
 }
 
@@ -77,8 +93,9 @@ impl ExclusiveKeys for ExclusiveScopes {
         }
         // A standby must follow the active site's deletes to stay ready. Its role says that the applications run there.
         match state.role {
-            SiteRole::Standby | SiteRole::Drill => Exclusivity::Presumed,
-            SiteRole::Active | SiteRole::Equal => Exclusivity::Shared,
+            SiteRole::Standby => Exclusivity::Presumed,
+            SiteRole::Drill if state.ending_drills > 0 => Exclusivity::Presumed,
+            SiteRole::Active | SiteRole::Equal | SiteRole::Drill => Exclusivity::Shared,
             SiteRole::Loading | SiteRole::Unlisted | SiteRole::Demoted => Exclusivity::Undecided,
         }
     }

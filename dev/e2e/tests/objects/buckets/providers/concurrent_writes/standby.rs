@@ -12,7 +12,7 @@ use rhio_core::object::ObjectKey;
 use serde_json::json;
 use testkit::{Cluster, NatsOptions, ObjectServer, eventually};
 
-use super::{OWN, Race, Server, site};
+use super::{CODE, OWN, Race, Server, site, wait_for_problem};
 
 /// Two sites on MinIO with the guide's configuration. `a` is the active one.
 async fn sites() -> (Cluster, Cluster) {
@@ -88,6 +88,33 @@ async fn a_standby_on_versioned_minio_undoes_the_delete_of_an_applications_objec
             > 0
     });
     wait_for_object(&b, "files", "raced", OWN).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO: make test-all"]
+async fn deletes_wait_on_minio_while_the_applications_of_a_drill_write() {
+    let (mut a, mut b) = sites().await;
+    a.rhio.allow_event("sites-both-active");
+    b.rhio.allow_events(["sites-both-active", CODE]);
+    for key in ["deleted", "stays"] {
+        put(&a, "files", key, key).await;
+    }
+    start(&mut a, &mut b).await;
+    wait_for_object(&b, "files", "deleted", b"deleted").await;
+    await_ready(&b).await;
+
+    assert!(b.rhio.cli_ok(&["promote", "--all", "--force"]).await.contains("this is a drill"));
+    put(&b, "files", "drill", OWN).await;
+    delete(&a, "files", "deleted").await;
+    wait_for_problem(&b).await;
+    assert!(get(&b, "files", "deleted").await.is_some());
+
+    b.rhio.cli_ok(&["demote", "--all"]).await;
+    for key in ["deleted", "drill"] {
+        wait_until_gone(&b, "files", key).await;
+    }
+    await_ready(&b).await;
     finish(a, b).await;
 }
 
