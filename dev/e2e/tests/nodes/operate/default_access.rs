@@ -40,6 +40,15 @@ async fn assert_http_is_closed(rhio: &Rhio) {
 }
 
 #[tokio::test]
+async fn a_nats_user_without_the_token_gets_no_invite() {
+    let mut a = node("").await;
+    a.start().await;
+    let invite = json!({ "name": "stranger", "endpoints": [a.rhio.endpoint()] }).to_string();
+    assert_eq!(ask(&a, "rhio.invite", &invite).await.map_err(|(code, _)| code), Err(401));
+    a.rhio.finish().await;
+}
+
+#[tokio::test]
 async fn only_probes_and_collections_over_nats_are_open() {
     for api in [String::new(), format!("api: {{ token: {TOKEN} }}")] {
         let mut a = node(&api).await;

@@ -97,10 +97,10 @@ async fn the_node_runs_from_another_directory_and_keeps_its_identity_after_a_kil
     let made: Value = serde_json::from_slice(&made.stdout).unwrap();
     node.write_config_text(&fs::read_to_string(folder.path().join("config.yaml")).unwrap());
     node.use_default_access();
-    let token = fs::read_to_string(folder.path().join("api-token.txt")).unwrap();
     for _ in 0..2 {
         node.start().await;
         assert_eq!(node.get("/api/v1/status").await.status, 401);
+        let token = fs::read_to_string(folder.path().join("api-token.txt")).unwrap();
         let status = node.request("GET", "/api/v1/status", Some(token.trim()), "").await.json();
         assert_eq!((&status["public_key"], &status["name"]), (&made["public_key"], &made["name"]));
         node.kill();

@@ -29,8 +29,9 @@ async fn the_requests_of_a_local_service_stay_at_their_site_until_a_promotion() 
     client.publish("login", "password".into()).await.unwrap();
     assert_eq!(service.next().await.unwrap().payload, "password");
     for _before_and_after_a_restart in 0..2 {
-        eventually!(SOON, "withheld writes", b.rhio.get("/health").await.json().to_string().contains(WITHHELD));
-        assert_eq!(a.stream_len("LOGINS").await, 0);
+        let is_withheld = async || b.rhio.get("/health").await.json().to_string().contains(WITHHELD);
+        eventually!(SOON, "the request's fate", is_withheld().await || a.stream_len("LOGINS").await > 0);
+        assert_eq!(a.stream_len("LOGINS").await, 0, "the request has left its site");
         b.rhio.restart().await;
     }
     // A KV bucket captures only what is meant for it.

@@ -1,7 +1,9 @@
 //! Who may read while `access` is not set, and how long a removal lasts.
 
 use common::entries::{configure, finding, findings};
-use common::{SOON, expect_nats_outage, expect_restarts, finish, publish, start, texts, wait_for_records, waits_with};
+use common::{
+    SOON, expect_nats_outage, expect_restarts, finish, publish, records, start, texts, wait_for_records, waits_with,
+};
 use serde_json::json;
 use testkit::{Cluster, eventually};
 
@@ -42,9 +44,7 @@ async fn a_second_peer_is_refused_until_each_entry_names_its_readers() {
     let (mut a, mut b, mut c) = sites().await;
     tokio::join!(start(&mut a, &mut b), c.start());
     let line = r#"add `allow: ["hamburg"]` to publish.nats_subjects 's.>'"#;
-    let token = invite(&a, "hamburg", &[]).await;
-    refused(a.rhio.cli(&["invite", "--name", "supplier"]).await, line);
-    b.rhio.cli_ok(&["join", &token, "--name", "berlin"]).await;
+    link(&a, &b).await;
     wait_for_records(&b, "S", 1).await;
 
     let token = invite(&c, "berlin", &[]).await;
@@ -81,6 +81,15 @@ async fn a_peer_that_the_file_names_counts_also_after_the_loss_of_the_state_stre
     wait_for_records(&b, "S", 2).await;
     assert_eq!(c.stream_len("S").await, 0);
     tokio::join!(c.rhio.finish(), finish(a, b));
+}
+
+#[tokio::test]
+async fn an_open_invite_counts_as_a_peer() {
+    let (mut a, _, _) = sites().await;
+    a.start().await;
+    invite(&a, "hamburg", &[]).await;
+    refused(a.rhio.cli(&["invite", "--name", "supplier"]).await, r#"add `allow: ["hamburg"]`"#);
+    a.rhio.finish().await;
 }
 
 #[tokio::test]
@@ -218,18 +227,19 @@ async fn a_removal_survives_a_power_cut_until_a_new_invite() {
     let before_the_removal = a.nats.snapshot_store();
     a.rhio.cli_ok(&["peers", "remove", "hamburg"]).await;
 
-    for synced in [&before_the_join, &before_the_removal] {
+    for synced in [&before_the_removal, &before_the_join] {
         a.rhio.kill();
         a.nats.kill();
         a.nats.restore_store(synced);
         a.nats.restart().await;
-        let mark = a.rhio.log_mark();
+        publish(&a, "s.x", &[], "two").await;
         a.start().await;
-        a.rhio.wait_for_event_after(mark, "peer_unknown", SOON).await;
+        let is_turned_away = || a.rhio.logs_since_start().iter().any(|line| line.code() == "peer_unknown");
+        eventually!(SOON, "the peer's attempt", is_turned_away() || b.stream_len("S").await > 1);
+        assert_eq!(texts(&records(&b, "S").await), ["one"]);
         let status = a.rhio.get("/api/v1/status").await.json();
         assert!(joined(&a).await.is_empty() && status["invites"][0].is_null(), "{status}");
     }
-    publish(&a, "s.x", &[], "two").await;
     b.rhio.cli_ok(&["peers", "remove", "berlin"]).await;
     refused(join(&b, &token, "berlin").await, "used");
     assert_eq!(b.stream_len("S").await, 1);
