@@ -148,6 +148,15 @@ def traces(chart):
     say("the NetworkPolicy lets traces out")
 
 
+def leaf_login(chart):
+    """The leaf node port's own login reaches the daemon from its Secret."""
+    values = "config.nats.leaf_endpoint=nats:7422,nats.leaf.existingSecret=leaf"
+    variables = only(chart.render("--set", values), "Deployment")["spec"]["template"]["spec"]["containers"][0]["env"]
+    source = {"secretKeyRef": {"name": "leaf", "key": "endpoint"}}
+    check({"name": "RHIO_NATS__LEAF_ENDPOINT", "valueFrom": source} in variables, f"no leaf login in {variables}")
+    say("the leaf node port's login comes from its Secret")
+
+
 def relays(chart):
     """The NetworkPolicy lets out what goes to relays, although it names addresses and ports of other nodes."""
     values = CHART / "ci" / "everything-values.yaml"
