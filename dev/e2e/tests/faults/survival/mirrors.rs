@@ -73,12 +73,11 @@ impl Run {
 }
 
 fn configure(site: &mut Cluster, storage: Storage, peer: &Cluster) {
-    let exclusive = storage.needs_exclusive();
-    let subscribed = json!({
+    let subscribed = storage.entry(json!({
         "name": "docs", "node": peer.rhio.name(), "remote_bucket": FILES, "local_bucket": FILES, "mirror": true,
-        "deletes": "follow", "backup_prefix": ".old/", "exclusive": exclusive,
-    });
-    let published = json!({"bucket": FILES, "exclusive": exclusive});
+        "deletes": "follow", "backup_prefix": ".old/",
+    }));
+    let published = storage.entry(json!({"bucket": FILES}));
     entries::configure(
         site,
         &[peer],

@@ -98,11 +98,10 @@ impl Run {
 
 pub async fn run(source: Storage, destination: Storage) {
     let (mut edge, mut hub) = tokio::join!(source.site("edge"), destination.site("hub"));
-    let published = json!({"bucket": FILES, "move": {"nodes": ["hub"]}, "exclusive": source.needs_exclusive()});
-    let subscribed = json!({
+    let published = source.entry(json!({"bucket": FILES, "move": {"nodes": ["hub"]}}));
+    let subscribed = destination.entry(json!({
         "node": "edge", "remote_bucket": FILES, "local_bucket": FILES, "deletes": "follow",
-        "exclusive": destination.needs_exclusive(),
-    });
+    }));
     entries::configure(&mut edge, &[&hub], &json!({"publish": {"s3_buckets": [published]}}));
     entries::configure(&mut hub, &[&edge], &json!({"subscribe": {"s3_buckets": [subscribed]}}));
     let mut proxy = None;

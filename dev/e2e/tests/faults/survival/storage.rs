@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use common::buckets::{self, Kind, copy_files, get, keys};
+use serde_json::Value;
 use tempfile::TempDir;
 use testkit::{Cluster, ObjectServer};
 
@@ -29,9 +30,13 @@ impl Storage {
         site
     }
 
-    /// Whether rhio waits for `exclusive` here. The applications of these tests write a key only while it is at rest.
-    pub fn needs_exclusive(self) -> bool {
-        matches!(self, Self::Minio | Self::Garage)
+    /// Adds `exclusive` to an entry where rhio waits for it. The applications of these tests write a key only while it
+    /// is at rest.
+    pub fn entry(self, mut entry: Value) -> Value {
+        if matches!(self, Self::Minio | Self::Garage) {
+            entry["exclusive"] = true.into();
+        }
+        entry
     }
 }
 
