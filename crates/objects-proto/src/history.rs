@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use rhio_core::codec::Decoder;
 use rhio_core::log::catalog::scope::ScopeMark;
 use rhio_core::log::catalog::{CatalogEntry, Put, put_entry, read_entry};
-use rhio_core::object::ObjectKey;
+use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
 
 use super::moves;
 
@@ -111,18 +111,27 @@ impl Versions {
         self.is_moved && self.proof == Proof::Vanished
     }
 
-    /// Each earlier content is listed once, under its second key.
+    /// Each earlier write is listed under its second key. That has the time too if another write had the same content.
     fn into_list(mut self, key: ObjectKey) -> impl Iterator<Item = (ObjectKey, Listed)> {
         let has_vanished = self.has_vanished();
-        // Of the versions with one content, the last is listed.
-        self.moved.sort_by_key(|it| !it.has_vanished);
-        let moved = self.moved.into_iter().filter_map(|Listed { entry, has_vanished }| {
-            let Version::Known(put) = entry.into_version() else { return None };
-            let second_key = ObjectKey::new(moves::second_key(key.as_str(), &put.hash, None));
-            let key = second_key.or_else(|_| ObjectKey::new(put.hash.to_string())).ok()?;
-            Some((key.clone(), Listed { entry: Encoded::new(&CatalogEntry::Put(Put { key, ..put })), has_vanished }))
-        });
-        let moved: BTreeMap<_, _> = moved.collect();
+        self.moved.sort_by_key(|it| it.has_vanished);
+        let mut first_writes = BTreeMap::new();
+        let mut moved = BTreeMap::new();
+        for Listed { entry, has_vanished } in self.moved {
+            let Version::Known(put) = entry.into_version() else { continue };
+            let is_repeated = *first_writes.entry(put.hash).or_insert(put.modified) != put.modified;
+            // A copy with its content does not show that it has arrived.
+            if is_repeated && has_vanished {
+                continue;
+            }
+            let time = is_repeated.then(|| {
+                put.attributes.get(MTIME_ATTRIBUTE).map_or_else(|| put.modified.to_string(), moves::time_digits)
+            });
+            let second_key = ObjectKey::new(moves::second_key(key.as_str(), &put.hash, time.as_deref()));
+            let Ok(key) = second_key.or_else(|_| ObjectKey::new(put.hash.to_string())) else { continue };
+            let entry = Encoded::new(&CatalogEntry::Put(Put { key: key.clone(), ..put }));
+            moved.entry(key).or_insert(Listed { entry, has_vanished });
+        }
         moved.into_iter().chain(self.latest.map(|entry| (key, Listed { entry, has_vanished })))
     }
 }

@@ -11,6 +11,7 @@ pub mod index;
 mod known;
 pub mod listing;
 pub mod markers;
+pub mod move_stamp;
 pub mod moves;
 pub mod publisher;
 pub mod receipts;

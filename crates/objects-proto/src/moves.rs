@@ -57,9 +57,17 @@ pub fn second_key(key: &str, hash: &BlobHash, time: Option<&str>) -> String {
     format!("{stem}{}{extension}", suffix(hash, time))
 }
 
-/// The inverse of [`second_key`] without a time.
+/// The `time` of a second key: the milliseconds of an `mtime`, which each kind of bucket spells differently.
+pub fn time_digits(mtime: &str) -> String {
+    let (seconds, fraction) = mtime.split_once('.').unwrap_or((mtime, ""));
+    format!("{seconds}{fraction:0<3.3}").chars().filter(char::is_ascii_digit).collect()
+}
+
+/// The inverse of [`second_key`].
 pub fn first_key(second_key: &str, hash: &BlobHash) -> Option<String> {
-    second_key.rsplit_once(&suffix(hash, None)).map(|(stem, extension)| format!("{stem}{extension}"))
+    let (stem, rest) = second_key.rsplit_once(suffix(hash, None).trim_end_matches('~'))?;
+    let (time, extension) = rest.split_once('~')?;
+    (time.is_empty() || time.starts_with('-')).then(|| format!("{stem}{extension}"))
 }
 
 fn suffix(hash: &BlobHash, time: Option<&str>) -> String {
@@ -111,6 +119,8 @@ mod tests {
             assert_eq!((first_key(&second, &hash).as_deref(), first_key(key, &hash)), (Some(key), None));
         }
         assert_eq!(second_key("a.csv", &hash, Some("1.5")), "a.~abababababababab-1.5~.csv");
+        assert_eq!(first_key("a.~abababababababab-15~.csv", &hash).as_deref(), Some("a.csv"));
+        assert_eq!(["1", "1.5", "1.500999"].map(time_digits), ["1000", "1500", "1500"]);
     }
 
     #[test]

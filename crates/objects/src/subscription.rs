@@ -25,7 +25,7 @@ use std::time::Duration;
 use handover::Handover;
 use journal::JournalState;
 use keys::KeyMap;
-use losses::{EMPTIED_NOTICE, Losses};
+use losses::{EMPTIED_NOTICE, Losses, ROLLBACK_NOTICE};
 use mirror::{BucketPair, MirrorState};
 use parking_lot::Mutex;
 use pins::Pins;
@@ -44,6 +44,7 @@ use rhio_replication::control::Control;
 use rhio_replication::logs::replica::LogReplicas;
 use rhio_replication::runtime::supervisor::Supervised;
 use rhio_replication::server::access_list::AccessList;
+use rhio_replication::status::diagnostic::Diagnostic;
 use rhio_replication::status::{Count, EntryStatus};
 use selection::Selection;
 use sources::Sources;
@@ -318,6 +319,16 @@ impl BucketSubscription {
 
     fn holds_deletes_of_copies(&self) -> bool {
         self.notices.get(EMPTIED_NOTICE).is_some() || self.snapshot.lock().holds_deletes
+    }
+
+    /// The moved objects that the destination has lost, unless the operator has accepted that.
+    pub fn lost_moves(&self) -> Option<Diagnostic> {
+        self.notices.get(ROLLBACK_NOTICE)
+    }
+
+    pub fn accept_lost_moves(&self) {
+        self.losses.moved.is_accepted.store(true, Ordering::SeqCst);
+        self.losses.moved.check_due.notify_one();
     }
 
     pub fn confirm_deletes(&self) {

@@ -134,12 +134,17 @@ pub async fn wait_for_object(cluster: &Cluster, bucket: &str, key: &str, content
     });
 }
 
-/// All keys of a bucket, sorted. In folders, keys must be ordinary file names.
+/// The name of rhio's own object in a destination of `move`.
+pub const MOVE_STAMP: &str = ".rhio-probe-bucket-moves";
+
+/// All keys of a bucket but the [`MOVE_STAMP`], sorted. In folders, keys must be ordinary file names.
 pub async fn keys(cluster: &Cluster, bucket: &str) -> Vec<String> {
-    match cluster.bucket(bucket) {
+    let mut keys = match cluster.bucket(bucket) {
         Some(objects) => objects.keys().await,
         None => files(&cluster.folder().join(bucket)).await,
-    }
+    };
+    keys.retain(|key| !key.ends_with(MOVE_STAMP));
+    keys
 }
 
 /// Waits for the deletes in flight, each of which has temporary files. Those that stay are part of the result.

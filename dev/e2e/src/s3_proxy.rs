@@ -441,7 +441,9 @@ impl Request {
 async fn serve(state: &State, mut client: TcpStream) -> std::io::Result<()> {
     let Some(mut request) = Request::read(&mut client).await? else { return Ok(()) };
     let is_probe = [&request.asked.path, &request.asked.query].iter().any(|text| text.contains(CONDITIONS_PROBE));
-    if is_probe && !state.includes_probes.load(Ordering::SeqCst) {
+    // Every session looks for it once, which is no request for an object.
+    let is_stamp_lookup = request.asked.method == "HEAD" && request.asked.path.ends_with(".rhio-probe-bucket-moves");
+    if (is_probe || is_stamp_lookup) && !state.includes_probes.load(Ordering::SeqCst) {
         return pass(state, &mut request, &mut client).await;
     }
     let mut fate = (state.rule.lock())(&request.asked);

@@ -15,6 +15,7 @@ use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use rhio_replication::status::text::counted;
 use tokio::time::{Instant, timeout};
 
+use super::stamps::Stamps;
 use rhio_objects::context::Context;
 use rhio_objects::publication::moves::{Node, Rule};
 use rhio_objects::publication::{BucketPublication, CatalogEnd};
@@ -104,11 +105,15 @@ pub async fn confirm(
     publication: &BucketPublication,
     view: &CatalogEnd,
     rule: &Rule,
+    stamps: &Stamps<'_>,
     mut batch: Vec<Candidate>,
 ) -> Result<Confirmed> {
     // Two nodes with one destination have one copy.
-    let request =
-        Request { identify: rule.copies > 1, ..audit_request(publication, batch.iter().map(|it| &it.put.key)) };
+    let request = Request {
+        identify: rule.copies > 1,
+        stamps: stamps.known(),
+        ..audit_request(publication, batch.iter().map(|it| &it.put.key))
+    };
     let mut auditor = Auditor::start(&cx.replication, &rule.keys(), &request, Instant::now());
     let mut changes = cx.replication.receipts.changes();
     let mut deadline = Instant::now() + AUDIT_TIMEOUT;
@@ -132,6 +137,7 @@ pub async fn confirm(
             if let Some(losses) = describe_losses(rule, &audits) {
                 publication.status.report_error(&Diagnostic::new(ErrorCode::MoveBlocked, losses));
             }
+            stamps.update(&audits);
             batch.retain(|it| evidence.covers(it.entry));
             let expires = nodes.into_values().min().unwrap_or_else(Instant::now) + MAX_AUDIT_AGE;
             return Ok(Confirmed { puts: batch.into_iter().map(|it| it.put).collect(), expires });

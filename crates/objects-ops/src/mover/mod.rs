@@ -1,7 +1,7 @@
 //! The task of a publication with `move`. It deletes each original that is old enough, and that enough of the named nodes
 //! have just confirmed. [`rhio_objects_proto::moves`] keeps subscribers from following those deletes.
 //!
-//! A pass takes the due objects in batches, oldest first. It keeps no state: after a crash, an original that was marked
+//! A pass takes the due objects in batches, oldest first. It needs no state: after a crash, an original that was marked
 //! and not deleted is published again, and then moves like any other.
 
 use std::collections::VecDeque;
@@ -24,6 +24,7 @@ use open_files::OpenFiles;
 use rhio_objects::context::Context;
 use rhio_objects::publication::moves::Rule;
 use rhio_objects::publication::{BucketPublication, CatalogEnd};
+use stamps::Stamps;
 use unsigned::Unsigned;
 
 mod batches;
@@ -32,6 +33,7 @@ mod evidence;
 mod left_out;
 mod open_files;
 mod removal;
+mod stamps;
 mod unsigned;
 mod versioning;
 
@@ -48,19 +50,23 @@ const MAX_FAILURES: usize = 16;
 
 pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>) -> BoxedTask {
     Box::pin(async move {
-        let mover = Mover {
-            cx: &cx,
-            publication: &publication,
-            batch_len: 1,
-            examined: None,
-            resume: (0, 0),
-            reading: Duration::ZERO,
-            unsigned: Unsigned::new(),
-            undeleted: None,
+        let moving = async {
+            let stamps = Stamps::load(&cx, &publication).await;
+            let mover = Mover {
+                cx: &cx,
+                publication: &publication,
+                stamps: &stamps,
+                batch_len: 1,
+                examined: None,
+                resume: (0, 0),
+                reading: Duration::ZERO,
+                unsigned: Unsigned::new(),
+                undeleted: None,
+            };
+            tokio::join!(mover.run(), stamps.announce())
         };
-        let running = async {
-            tokio::join!(mover.run(), disk::keep_reserve(&cx, &publication), versioning::watch(&cx, &publication))
-        };
+        let running =
+            async { tokio::join!(moving, disk::keep_reserve(&cx, &publication), versioning::watch(&cx, &publication)) };
         publication.stop.run_until_cancelled(Box::pin(running)).await;
     })
 }
@@ -78,6 +84,7 @@ struct Fingerprint {
 struct Mover<'a> {
     cx: &'a Arc<Context>,
     publication: &'a Arc<BucketPublication>,
+    stamps: &'a Stamps<'a>,
     /// Grows with each success. If deletes are denied, each failure then publishes only one object again.
     batch_len: usize,
     examined: Option<Fingerprint>,
@@ -193,12 +200,16 @@ impl Mover<'_> {
             let batch = open_files.finished(cx, publication.bucket.name(), rule, taken).await?;
             self.reading += started.elapsed();
             let Some(newest) = batch.last().map(|it| it.put.modified) else { continue };
-            let confirmed = Box::pin(evidence::confirm(cx, publication, view, rule, batch)).await?;
+            let confirmed = Box::pin(evidence::confirm(cx, publication, view, rule, self.stamps, batch)).await?;
             if confirmed.puts.is_empty() || *publication.moves.rule.borrow() != *rule {
                 break;
             }
             let keys: Vec<_> = confirmed.puts.iter().map(|put| put.key.clone()).collect();
+            let freed = publication.moves.report.lock().freed.messages;
             let removed = Box::pin(removal::remove(cx, publication, confirmed)).await;
+            if publication.moves.report.lock().freed.messages > freed {
+                self.stamps.save().await;
+            }
             self.batch_len = if removed.is_ok() { (self.batch_len * 8).min(MAX_BATCH) } else { 1 };
             match (&removed, &mut self.undeleted) {
                 (Err(error), undeleted) => *undeleted = Some(Undeleted { keys, error: anyhow!("{error:#}") }),

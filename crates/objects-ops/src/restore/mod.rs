@@ -5,11 +5,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::anyhow;
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_api::CommandError;
 use rhio_api::model::{Restored, Unrestored};
+use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_objects_proto::history::{Incomplete, Page, Replay, Version};
+use rhio_objects_proto::history::{Incomplete, Replay, Version};
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::runtime::progress::Progress;
 use tokio::time::timeout;
@@ -19,10 +20,14 @@ use object::{Outcome, Restorer};
 use replay::Reader;
 use rhio_objects::context::Context;
 use rhio_objects::subscription::BucketSubscription;
+use rhio_objects::writer::backup;
+use rhio_objects::writer::only_copies::MoveRecord;
+use unlisted::{Search, Unlisted};
 
 mod journal;
 mod object;
 mod replay;
+mod unlisted;
 pub mod writer;
 
 /// The memory for versions. The journal is read once for each such page.
@@ -154,11 +159,37 @@ impl<'a> Restore<'a> {
             };
             self.last_change = self.last_change.max(signed_at);
             from = page.next.clone();
-            self.restore_all(page, journal.author == self.restorer.cx.me).await;
+            let is_own = journal.author == self.restorer.cx.me;
+            self.restore_all(page.into_versions().collect(), from.is_none(), is_own).await;
             if from.is_none() {
+                if !is_own {
+                    Box::pin(self.restore_unlisted(journal)).await.map_err(unavailable)?;
+                }
                 return Ok(Ok(()));
             }
         }
+    }
+
+    /// Adds the moved objects that the journal lacks, and names those that a rollback has lost.
+    async fn restore_unlisted(&mut self, journal: &Journal<'_>) -> anyhow::Result<()> {
+        let Restorer { cx, subscription, .. } = self.restorer;
+        if !MoveRecord::new(cx, subscription).exists().await? {
+            return Ok(());
+        }
+        if let Some(loss) = subscription.lost_moves() {
+            add_missing(&mut self.report, "*", loss.to_string());
+        }
+        let Request { at, prefix, .. } = self.request;
+        let mut search = Search { subscription, journal, prefix, at: *at, progress: self.progress, token: Some(None) };
+        while let Some(candidates) = search.next_candidates().await? {
+            // Otherwise a copy that has arrived since the command began would be unlisted.
+            flush(subscription).await;
+            let unlisted = stream::iter(search.unlisted(candidates).await?);
+            let describing = unlisted.map(|unlisted| with_attributes(subscription, unlisted));
+            let versions = describing.buffered(MAX_CONCURRENT).boxed().try_collect().await?;
+            self.restore_all(versions, true, false).await;
+        }
+        Ok(())
     }
 
     /// A source that was rebuilt has another key. Of the journals that no subscription writes, this finds the one with
@@ -180,11 +211,9 @@ impl<'a> Restore<'a> {
         Ok(candidates.into_iter().max_by_key(|candidate| candidate.0).map(|candidate| candidate.1))
     }
 
-    async fn restore_all(&mut self, page: Page, is_own: bool) {
+    async fn restore_all(&mut self, versions: Vec<(ObjectKey, Version)>, is_last: bool, is_own: bool) {
         let Self { restorer, progress, report, .. } = self;
         let restorer = &*restorer;
-        let is_last = page.next.is_none();
-        let versions = page.into_versions();
         let earlier = report.objects + report.existing + report.missing;
         let total = is_last.then_some(earlier + versions.len() as u64);
         progress.phase(if report.dry_run { "checking objects" } else { "restoring objects" }, total);
@@ -249,6 +278,18 @@ fn lagging(subscription: &BucketSubscription, last_change: Option<&String>) -> C
     let cause = if subscription.control.permit().is_none() { "it is paused" } else { "see `rhio status`" };
     let earlier = last_change.map(|time| format!(", or choose a time up to {time}")).unwrap_or_default();
     CommandError::unavailable(format!("the journal lacks the author's latest changes ({cause}); retry{earlier}"))
+}
+
+async fn with_attributes(
+    subscription: &BucketSubscription,
+    unlisted: Unlisted,
+) -> anyhow::Result<(ObjectKey, Version)> {
+    let Unlisted { local, put } = unlisted;
+    let attributes = match subscription.bucket.head(&local).await? {
+        Some(object) => backup::attributes(&*subscription.bucket, &local, &object).await?,
+        None => put.attributes.clone(),
+    };
+    Ok((put.key.clone(), Version::Known(Put { attributes, ..put })))
 }
 
 async fn restore_one(

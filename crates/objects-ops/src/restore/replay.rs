@@ -1,7 +1,10 @@
 //! Reads the [journal](super::journal) into a [`Replay`], up to a time. Only the author's unbroken chain counts.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use anyhow::Result;
 use futures_util::{StreamExt, stream};
+use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::catalog::scope::ScopeMark;
 use rhio_core::log::chain::Chain;
@@ -28,11 +31,31 @@ pub struct Reader<'a> {
     has_passed_time: bool,
     /// With a time, it stops at the first whole listing after that.
     listed_after: Option<u64>,
+    /// If set, it reads only these keys, and fills `published`.
+    keys: Option<&'a BTreeSet<ObjectKey>>,
+    /// When each content was first signed under a key, in microseconds.
+    pub published: BTreeMap<(ObjectKey, BlobHash), u64>,
 }
 
 impl<'a> Reader<'a> {
     pub fn new(subscription: &'a BucketSubscription, prefix: &'a str, at: u64, replay: Replay) -> Self {
-        Self { subscription, prefix, at, replay, epoch: None, signed_at: 0, has_passed_time: false, listed_after: None }
+        Self {
+            subscription,
+            prefix,
+            at,
+            replay,
+            epoch: None,
+            signed_at: 0,
+            has_passed_time: false,
+            listed_after: None,
+            keys: None,
+            published: BTreeMap::new(),
+        }
+    }
+
+    #[must_use]
+    pub fn with_keys(self, keys: &'a BTreeSet<ObjectKey>) -> Self {
+        Self { keys: Some(keys), ..self }
     }
 
     /// The first time after `at` that the journal can restore, if it cannot restore `at`.
@@ -97,11 +120,25 @@ impl<'a> Reader<'a> {
 
     /// Applies the operations that continue the chain. Returns `false` once the time is reached.
     fn apply(&mut self, segment: &Segment, operations: &[Operation]) -> bool {
-        let Self { subscription, prefix, at, replay, epoch: Some((_, chain)), signed_at, listed_after, .. } = self
+        let Self {
+            subscription,
+            prefix,
+            at,
+            replay,
+            epoch: Some((_, chain)),
+            signed_at,
+            listed_after,
+            keys,
+            published,
+            ..
+        } = self
         else {
             return true;
         };
-        let is_wanted = |key: &ObjectKey| key.as_str().starts_with(*prefix) && subscription.selects(key.as_str());
+        let is_wanted = |key: &ObjectKey| match *keys {
+            Some(keys) => keys.contains(key),
+            None => key.as_str().starts_with(*prefix) && subscription.selects(key.as_str()),
+        };
         // An epoch is numbered by its start, so one that lacks its first segments can still be too late.
         if chain.head().is_none() && segment.operations.start > 0 {
             return segment.epoch.saturating_mul(1000) <= *at;
@@ -113,7 +150,14 @@ impl<'a> Reader<'a> {
             if operation.signed_at() > *at {
                 return false;
             }
-            operation.entries().iter().for_each(|entry| replay.apply(entry, is_wanted));
+            for entry in operation.entries() {
+                replay.apply(entry, is_wanted);
+                if let CatalogEntry::Put(put) = entry
+                    && keys.is_some_and(|keys| keys.contains(&put.key))
+                {
+                    published.entry((put.key.clone(), put.hash)).or_insert(operation.signed_at());
+                }
+            }
             *signed_at = operation.signed_at();
             if listed_after.is_some_and(|after| *signed_at > after) && operation.entries().iter().any(ends_listing) {
                 return false;

@@ -1,6 +1,7 @@
 //! Names the probe objects that detect whether two nodes use the same physical bucket. A subscriber writes an empty
 //! probe to its destination, and the author or another subscriber checks for it with a HEAD in its own bucket.
 
+use rhio_blobs::bucket::BucketError;
 use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
 
@@ -46,8 +47,17 @@ pub fn origin_name(blob: &ObjectKey) -> String {
 
 /// The key of a node's [stamp](crate::publication::stamp), inside the prefix that it publishes.
 pub fn stamp_name(prefix: &str, node: &PublicKey) -> String {
+    name_in(prefix, &format!("stamp-{}", node.short()))
+}
+
+/// The key of a destination's [move stamp](rhio_objects_proto::move_stamp). It names no node, so a rebuilt one finds it.
+pub fn move_stamp_key(scope: &str) -> Result<ObjectKey, BucketError> {
+    ObjectKey::new(name_in(scope, "moves")).map_err(|error| BucketError::Unsuitable(error.to_string()))
+}
+
+fn name_in(prefix: &str, name: &str) -> String {
     let separator = if prefix.is_empty() || prefix.ends_with('/') { "" } else { "/" };
-    format!("{prefix}{separator}{PREFIX}stamp-{}", node.short())
+    format!("{prefix}{separator}{PREFIX}{name}")
 }
 
 /// It names no object. It stands for an empty bucket that is known to be the published one.

@@ -5,6 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
+use rhio_nats::state::subject::StateSubject;
+use rhio_nats::state::{StateError, StateStore};
+use rhio_replication::receipts::audit::StampSerials;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use rhio_replication::status::{Count, EntryStatus};
 use tokio::sync::watch;
@@ -100,4 +103,24 @@ impl Moves {
     pub fn set_rule(&self, rule: Rule) {
         self.rule.send_if_modified(|current| std::mem::replace(current, rule) != *current);
     }
+}
+
+/// The serials of the named nodes' [move stamps](rhio_objects_proto::move_stamp), as of this bucket's last move.
+pub async fn load_stamps(state: &StateStore, bucket: &str) -> Result<BTreeMap<PublicKey, StampSerials>, StateError> {
+    match state.record(&stamps_subject(bucket)).await {
+        Err(StateError::Corrupt { .. }) => Ok(BTreeMap::new()),
+        stored => Ok(stored?.1.unwrap_or_default()),
+    }
+}
+
+pub async fn save_stamps(
+    state: &StateStore,
+    bucket: &str,
+    serials: &BTreeMap<PublicKey, StampSerials>,
+) -> Result<(), StateError> {
+    state.put_record(&stamps_subject(bucket), serials).await
+}
+
+fn stamps_subject(bucket: &str) -> StateSubject {
+    StateSubject::Generation(blake3::hash(format!("move stamps {bucket}").as_bytes()).to_hex().to_string())
 }

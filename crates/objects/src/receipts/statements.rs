@@ -20,7 +20,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
-use super::audit;
+use super::{audit, move_stamp};
 use crate::context::Context;
 use crate::integrity::query;
 use crate::subscription::BucketSubscription;
@@ -46,7 +46,8 @@ pub fn run(cx: &Arc<Context>, subscription: Arc<BucketSubscription>) -> BoxedTas
     let posting = board.register(subscription.author, subscription.status.id(), Box::new(move || of.provider()));
     Box::pin(async move {
         let task = ReceiptTask { cx: &cx, subscription: &subscription, posting: Mutex::new(posting) };
-        subscription.stop.run_until_cancelled(Box::pin(task.run())).await;
+        let running = async { tokio::join!(task.run(), move_stamp::watch(&cx, &subscription)) };
+        subscription.stop.run_until_cancelled(Box::pin(running)).await;
     })
 }
 

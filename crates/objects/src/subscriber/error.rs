@@ -56,6 +56,16 @@ pub enum SubscribeError {
     Stalled,
 }
 
+impl From<TransferError> for SubscribeError {
+    fn from(error: TransferError) -> Self {
+        match error {
+            TransferError::Bucket(error) => Self::Bucket(error),
+            TransferError::State(error) => Self::State(error),
+            error => Self::Write(error),
+        }
+    }
+}
+
 impl SubscribeError {
     /// Has a corrupt index removed, so that the next load does not open it again.
     pub fn report_to(&self, index: &EntryIndex) {

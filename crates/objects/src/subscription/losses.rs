@@ -3,6 +3,7 @@
 //! because an object that an application has deleted stays deleted until `rhio resync`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use rhio_core::id::{BlobHash, LogId};
@@ -13,6 +14,8 @@ use tokio::sync::{Notify, oneshot};
 
 /// The name of the notice that most copies have vanished from the destination.
 pub const EMPTIED_NOTICE: &str = "destination";
+/// The name of the notice that moved objects were lost.
+pub const ROLLBACK_NOTICE: &str = "moved objects";
 const MAX_SUSPECTS: usize = 1024;
 /// Further losses are kept as the numbers of their catalog entries.
 pub const MAX_LOST_KEYS: usize = 4096;
@@ -107,8 +110,28 @@ pub struct Keys {
 /// A request for an audit of single keys.
 pub type KeyAudit = (BTreeSet<ObjectKey>, oneshot::Sender<Outcome>);
 
+/// What the reads of the [move stamp](rhio_objects_proto::move_stamp) have shown since the start, or since one has failed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StampSighting {
+    #[default]
+    Unknown,
+    Present,
+    Vanished,
+}
+
+/// What the users of the move stamp share.
+#[derive(Debug, Default)]
+pub struct MovedLosses {
+    /// Locked while the stamp is read or written.
+    pub turn: tokio::sync::Mutex<StampSighting>,
+    pub check_due: Notify,
+    /// The operator has given up the lost objects, and the stamp does not say so yet.
+    pub is_accepted: AtomicBool,
+}
+
 #[derive(Debug, Default)]
 pub struct Losses {
+    pub moved: MovedLosses,
     pub keys: Mutex<Keys>,
     pub audits: AuditQueue,
     key_audits: Mutex<Vec<KeyAudit>>,

@@ -1,6 +1,8 @@
 //! Copies a replica to another key of the subscription's scope before its own key is reused. Unlike a backup, that copy is
 //! outside `backup_prefix`, and has the object's own time. Keys are local ones.
 
+use std::time::Duration;
+
 use rhio_blobs::bucket::{BucketError, Condition, Object, ObjectMetadata};
 use rhio_core::id::BlobHash;
 use rhio_core::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey};
@@ -47,7 +49,20 @@ fn names(keys: &KeyMap, key: &ObjectKey, hash: &BlobHash, cause: Cause, time: Op
 pub fn locations(keys: &KeyMap, key: &ObjectKey, hash: &BlobHash) -> Vec<ObjectKey> {
     let first_key = moves::first_key(key.as_str(), hash).and_then(|key| ObjectKey::new(key).ok());
     let aside = [Cause::Moved, Cause::Replaced].into_iter().flat_map(|cause| names(keys, key, hash, cause, None));
-    first_key.into_iter().chain(aside).collect()
+    // A second key with a time has the content of the one without.
+    let untimed =
+        first_key.iter().flat_map(|first| names(keys, first, hash, Cause::Moved, None)).filter(|name| name != key);
+    first_key.iter().cloned().chain(untimed).chain(aside).collect()
+}
+
+/// When the source wrote the object, in milliseconds since the Unix epoch.
+pub fn source_millis(object: &Object) -> u64 {
+    mtime_millis(object).unwrap_or(object.modified)
+}
+
+pub(super) fn mtime_millis(object: &Object) -> Option<u64> {
+    let time = Duration::try_from_secs_f64(object.attributes.get(MTIME_ATTRIBUTE)?.parse().ok()?).ok()?;
+    u64::try_from(time.saturating_add(Duration::from_micros(500)).as_millis()).ok()
 }
 
 /// When the source wrote the object, as the value of `mtime`.
@@ -94,7 +109,7 @@ async fn store(
     let keys = &destination.subscription.keys;
     let metadata = metadata(destination, key, object, hash).await?;
     let time = source_time(object);
-    let digits: String = time.chars().filter(char::is_ascii_digit).collect();
+    let digits = moves::time_digits(&time);
     let plain = names(keys, key, &hash, cause, None).into_iter().map(|name| (name, false));
     let timed = names(keys, key, &hash, cause, Some(&digits)).into_iter().map(|name| (name, true));
     let mut candidates: Vec<_> = plain.enumerate().chain(timed.enumerate()).collect();

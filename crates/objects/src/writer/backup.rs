@@ -98,11 +98,7 @@ pub(super) fn failure(error: TransferError) -> TransferError {
 }
 
 /// An object's metadata and tags.
-pub(super) async fn attributes(
-    bucket: &dyn Bucket,
-    key: &ObjectKey,
-    object: &Object,
-) -> Result<Attributes, BucketError> {
+pub async fn attributes(bucket: &dyn Bucket, key: &ObjectKey, object: &Object) -> Result<Attributes, BucketError> {
     match bucket.describe(key).await {
         // The policy does not allow reading tags.
         Err(error) if is_denied_by_policy(&error) => Ok(object.attributes.clone()),

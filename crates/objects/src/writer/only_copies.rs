@@ -5,9 +5,8 @@
 //! is replaced, and stays in place of a delete. So no mark, epoch or checkpoint has to survive.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
-use rhio_blobs::bucket::{Condition, Object, WriteKind};
+use rhio_blobs::bucket::{BucketError, Condition, Object, WriteKind};
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
@@ -21,6 +20,7 @@ use tracing::info;
 use super::aside::{self, Cause};
 use super::destination::Destination;
 use crate::bucket::origin_hash;
+use crate::bucket::probe::move_stamp_key;
 use crate::context::Context;
 use crate::subscription::BucketSubscription;
 use crate::transfer::error::TransferError;
@@ -88,9 +88,7 @@ fn is_copy_of(object: &Object, put: &Put) -> bool {
 
 /// The source's modification time in milliseconds, if rhio has stored that with the copy.
 fn copied_time(object: &Object, put: &Put) -> Option<u64> {
-    let seconds = object.attributes.get(MTIME_ATTRIBUTE).filter(|_| put.attributes.get(MTIME_ATTRIBUTE).is_none())?;
-    let time = Duration::try_from_secs_f64(seconds.parse().ok()?).ok()?;
-    u64::try_from(time.saturating_add(Duration::from_micros(500)).as_millis()).ok()
+    aside::mtime_millis(object).filter(|_| put.attributes.get(MTIME_ATTRIBUTE).is_none())
 }
 
 /// A HEAD has whole seconds, where a listing may have more.
@@ -150,7 +148,7 @@ pub async fn keep_if_suspect(
 }
 
 /// The record that objects have moved to a destination, in the state stream and in `blobs_dir`. The catalog shows that only
-/// until the author removes `move`.
+/// until the author removes `move`. If both are lost, the [move stamp](rhio_objects_proto::move_stamp) in the bucket shows it.
 pub struct MoveRecord<'a> {
     cx: &'a Context,
     subscription: &'a BucketSubscription,
@@ -166,13 +164,26 @@ impl<'a> MoveRecord<'a> {
         Self { cx, subscription, subject: StateSubject::Generation(name), file }
     }
 
-    pub async fn exists(&self) -> Result<bool, StateError> {
+    pub async fn exists(&self) -> Result<bool, TransferError> {
+        if self.is_in_state().await? {
+            return Ok(true);
+        }
+        let BucketSubscription { bucket, keys, .. } = self.subscription;
+        match async { bucket.head(&move_stamp_key(&keys.scope())?).await }.await {
+            // The bucket cannot store that key, so it has confirmed no move.
+            Err(BucketError::Unsuitable(_)) => Ok(false),
+            found => Ok(found?.is_some()),
+        }
+    }
+
+    pub async fn is_in_state(&self) -> Result<bool, StateError> {
         let has_file = tokio::fs::try_exists(&self.file).await.is_ok_and(|exists| exists);
         Ok(has_file || self.cx.state.record::<bool>(&self.subject).await?.1.is_some())
     }
 
     pub async fn write(&self) -> Result<(), StateError> {
         self.cx.state.put_record(&self.subject, &true).await?;
+        self.subscription.losses.moved.check_due.notify_one();
         if let Err(error) = tokio::fs::write(&self.file, []).await {
             let message = format!("failed to write '{}': {error}", self.file.display());
             self.subscription.status.report_error(&Diagnostic::new(ErrorCode::BlobsDir, message));

@@ -32,6 +32,9 @@ pub const AUDIT_TIMEOUT: Duration = Duration::from_secs(3600);
 pub const NOT_SUBSCRIBED: &str = "it does not subscribe to this target";
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
+/// The serial of the move stamp in each destination of a node.
+pub type StampSerials = BTreeMap<String, u64>;
+
 /// What to check, by the author's bucket, prefix and subjects.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -44,6 +47,9 @@ pub struct Request {
     /// Whether to name the `keys` that the subscriber leaves out. It may then skip the check, so no receipt may count.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub explain: bool,
+    /// The last serials that each node has responded with. Without `keys`, the subscriber only compares them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub stamps: BTreeMap<PublicKey, StampSerials>,
     /// The subject filters of a stream's publications.
     pub subjects: Vec<String>,
     /// That stream's name.
@@ -107,6 +113,9 @@ pub struct AuditResult {
     /// Why it does not store an object, by the index of its key, if the request had `explain`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub left_out: BTreeMap<usize, String>,
+    /// Its move stamps, which count the copies of the request's `keys`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub stamps: StampSerials,
     /// Where the subscriber writes, if the request had `identify`.
     destinations: Vec<Destination>,
     /// The version of each receipt after the audit, by `LOG/SUBSCRIPTION`.
@@ -140,6 +149,7 @@ impl AuditResult {
             knows_moves: true,
             keeps_moved: true,
             left_out: BTreeMap::new(),
+            stamps: StampSerials::new(),
             destinations,
             versions,
             next_version,
@@ -149,6 +159,11 @@ impl AuditResult {
     #[must_use]
     pub fn with_left_out(self, left_out: BTreeMap<usize, String>) -> Self {
         Self { left_out, ..self }
+    }
+
+    #[must_use]
+    pub fn with_stamps(self, stamps: StampSerials) -> Self {
+        Self { stamps, ..self }
     }
 
     fn min_version(&self, receipt: &Receipt) -> u64 {

@@ -91,9 +91,14 @@ fn confirm_subscription_deletes(contexts: &Contexts, name: &str) -> Result<Strin
         [only] => only.destination(),
         _ => name.to_owned(),
     };
-    found.retain(|entry| entry.holds_deletes());
+    found.retain(|entry| entry.holds_deletes() || entry.lost_moves().is_some());
     match &found[..] {
         [] => Err(CommandError::conflict(format!("no deletes are held for bucket '{bucket}'"))),
+        // Accepting a loss must not delete further copies.
+        [only] if only.lost_moves().is_some() => {
+            only.accept_lost_moves();
+            Ok(format!("accepting the loss of the moved objects in bucket '{}'", only.destination()))
+        }
         [only] => {
             let is_overwrite = matches!(only.status.report().state, State::Waiting(cause) if cause.error_code() == ErrorCode::OverwritesHeld);
             only.confirm_deletes();

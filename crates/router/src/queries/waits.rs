@@ -430,6 +430,7 @@ fn start_audits(cx: &Contexts, target: &Target) -> Auditor {
         prefix: prefix.unwrap_or_default(),
         keys: Vec::new(),
         explain: false,
+        stamps: Default::default(),
         subjects,
         stream: target.stream.clone(),
         identify,

@@ -9,8 +9,9 @@ use rhio_core::subject::Filter;
 use rhio_core::wire::CloseCode;
 use rhio_net::protocol::receipts::AUDIT_REQUEST;
 use rhio_net::{Incoming, rpc};
-use rhio_objects::receipts::left_out;
-use rhio_replication::receipts::audit::{AUDIT_TIMEOUT, AuditResult, NOT_SUBSCRIBED, Request, Response};
+use rhio_objects::receipts::{left_out, move_stamp};
+use rhio_objects::subscription::BucketSubscription;
+use rhio_replication::receipts::audit::{AUDIT_TIMEOUT, AuditResult, NOT_SUBSCRIBED, Request, Response, StampSerials};
 use rhio_replication::runtime::timeouts::{RESPONSE_TIMEOUT, within};
 use rhio_replication::session_error::SessionError;
 use tokio::time::timeout;
@@ -58,6 +59,9 @@ async fn audit(cx: &Contexts, author: PublicKey, request: &Request) -> Result<Au
     let mut outcomes = Vec::new();
     let mut follows_deletes = false;
     let mut destinations = Vec::new();
+    let mut stamps = StampSerials::new();
+    let only_compares_stamps = request.keys.is_empty() && !request.stamps.is_empty();
+    let is_move = only_compares_stamps || !request.keys.is_empty() && !request.explain;
     for subscription in cx.messages.registry.subscriptions() {
         let is_read = request.stream.as_ref().is_none_or(|stream| subscription.reads(stream));
         if subscription.author == author
@@ -78,7 +82,13 @@ async fn audit(cx: &Contexts, author: PublicKey, request: &Request) -> Result<Au
             && request.bucket.as_ref() == Some(&subscription.remote)
             && (own.starts_with(requested) || requested.starts_with(own))
         {
-            let outcome = match request.keys.is_empty() {
+            // The stamp comes first, so that a rollback after the check cannot go unnoticed.
+            if is_move && subscription.has_bucket() {
+                let id = move_stamp::id(&subscription);
+                let serial = Box::pin(advance_stamp(cx, &subscription, &id, request)).await?;
+                stamps.insert(id, serial);
+            }
+            let outcome = match request.keys.is_empty() && !only_compares_stamps {
                 true => subscription.losses.audits.push(own.max(requested)),
                 false => subscription.losses.audit_keys(&request.keys),
             };
@@ -98,5 +108,19 @@ async fn audit(cx: &Contexts, author: PublicKey, request: &Request) -> Result<Au
         lost +=
             stop.run_until_cancelled(outcome).await.and_then(Result::ok).ok_or("its subscription has stopped")??;
     }
-    Ok(AuditResult::sign(&cx.replication, author, lost, follows_deletes, destinations).with_left_out(left_out))
+    Ok(AuditResult::sign(&cx.replication, author, lost, follows_deletes, destinations)
+        .with_left_out(left_out)
+        .with_stamps(stamps))
+}
+
+async fn advance_stamp(
+    cx: &Contexts,
+    subscription: &BucketSubscription,
+    id: &str,
+    request: &Request,
+) -> Result<u64, String> {
+    let known = request.stamps.get(&cx.objects.me).and_then(|serials| serials.get(id)).copied().unwrap_or_default();
+    let advancing = move_stamp::advance(&cx.objects, subscription, &request.keys, known);
+    let serial = subscription.stop.run_until_cancelled(advancing).await.ok_or("its subscription has stopped")?;
+    serial.map_err(|error| format!("{error:#}"))
 }

@@ -476,9 +476,10 @@ error_codes! {
         "A published bucket that had objects now lists as empty.",
         "if it was emptied on purpose, run 'rhio confirm-deletes BUCKET' on this node; otherwise repair its storage";
     RolledBack: "bucket-rolled-back" =>
-        "A bucket with 'mirror' was wiped or restored from a backup. Its changes are held while it is refilled.",
-        "keep the other site connected until the refill ends; to publish the bucket as it is, run \
-         'rhio confirm-deletes BUCKET' on this node";
+        "A bucket was wiped or restored from a backup. With 'mirror', its changes are held while it is refilled. \
+         As a destination of 'move', it has lost moved objects.",
+        "with 'mirror', keep the other site connected until the refill ends; copy lost moved objects back; to accept \
+         the bucket as it is, run 'rhio confirm-deletes BUCKET' on this node";
     ThirdNodeCopies: "bucket-has-third-node-copies" =>
         "A bucket with 'mirror' holds copies from a third node, which the other site does not get.",
         "move those copies to another bucket, or subscribe without 'mirror'; if their author is lost for good, remove it \

@@ -1,5 +1,7 @@
 //! A version that `move` has deleted at its author outlasts every later object of the same name.
 
+mod hub_losses;
+
 use std::fs;
 use std::io::Write;
 

@@ -87,6 +87,12 @@ pub(super) const STEPS: &[Step] = &[
         affects: |node| node.published(|entry| entry.moves.is_some()),
     },
     Step {
+        name: "move_stamp",
+        change: "each hub of 'move' keeps the object '.rhio-probe-bucket-moves' beside the moved objects",
+        remedy: "have the programs that empty the hub's bucket skip '.rhio-probe*'",
+        affects: |node| node.published(|entry| entry.moves.is_some()),
+    },
+    Step {
         name: "move_probe",
         change: "'move' tests conditional deletes with an object of its own",
         remedy: "allow s3:PutObject on '.rhio-probe*' below the entry's prefix",
@@ -222,8 +228,14 @@ mod tests {
         let moving = "publish: { s3_buckets: [{ bucket: out, move: { nodes: [hub] } }] }";
         assert_eq!(steps(&[SERVER]), [""; 0]);
         assert_eq!(steps(&[SERVER, plain]), ["wait"]);
-        assert_eq!(steps(&[SERVER, moving]), ["wait", "move_hub", "move_tables", "move_reserve", "move_probe"]);
-        assert_eq!(steps(&[FOLDER, moving]), ["wait", "open_files", "move_hub", "move_tables", "move_reserve"]);
+        assert_eq!(
+            steps(&[SERVER, moving]),
+            ["wait", "move_hub", "move_tables", "move_reserve", "move_stamp", "move_probe"]
+        );
+        assert_eq!(
+            steps(&[FOLDER, moving]),
+            ["wait", "open_files", "move_hub", "move_tables", "move_reserve", "move_stamp"]
+        );
     }
 
     #[test]
