@@ -4,6 +4,7 @@ use common::SOON;
 use common::admin::{api, info};
 use common::buckets::copy_files;
 use futures_util::StreamExt;
+use jiff::Timestamp;
 use serde_json::{Value, json};
 use testkit::eventually;
 
@@ -104,14 +105,18 @@ async fn a_stream_is_not_created_while_nats_deletes_it() {
     a.rhio.allow_event("stream_files_lost");
     // They prolong the delete.
     let client = a.client().await;
-    for number in 0..400 {
+    let create = async |number: u32| {
         let config = json!({"durable_name": format!("c{number}"), "ack_policy": "explicit"});
-        api(&client, &format!("CONSUMER.CREATE.{DELTAS}.c{number}"), json!({"stream_name": DELTAS, "config": config}))
-            .await;
-    }
+        let request = json!({"stream_name": DELTAS, "config": config});
+        api(&client, &format!("CONSUMER.CREATE.{DELTAS}.c{number}"), request).await;
+    };
+    futures_util::stream::iter(0..900).for_each_concurrent(16, create).await;
     let mark = a.rhio.log_mark();
+    let deleted = Timestamp::now();
     common::delete_stream(&a, DELTAS).await;
     a.rhio.wait_for_event_after(mark, LOST, SOON).await;
+    let created: Timestamp = text(&info(&a, DELTAS).await["created"]).parse().unwrap();
+    assert!(created.duration_since(deleted).as_secs() >= 1, "deleted at {deleted}, and created at {created}");
     assert_recovered(&mut a).await;
     finish([a, b]).await;
 }
