@@ -187,21 +187,40 @@ async fn the_guides_leaf_ports_are_closed_and_work() {
     tokio::join!(run(plain, None), run(secure, Some(login)));
 }
 
-/// A mirror waits at a message of 200 kB beside one that goes on, until `raise` is reloaded.
-async fn waits_for_max_payload(nats: NatsOptions, raise: impl FnOnce(NatsOptions) -> NatsOptions) {
+/// Why a message of the stream LARGE exceeds the standby's `max_payload`.
+#[derive(Clone, Copy)]
+enum Excess {
+    /// It has 200 kB, and the limit is 128 KiB.
+    Payload,
+    /// It has the default limit of 1 MiB before NATS adds the header that names its source.
+    SourceHeader,
+}
+
+/// A mirror waits at such a message beside one that goes on, until `raise` is reloaded.
+async fn waits_for_max_payload(excess: Excess, nats: NatsOptions, raise: impl FnOnce(NatsOptions) -> NatsOptions) {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), standby(nats));
     pair(&mut a, &mut b);
     b.rhio.allow_event("message-too-large");
     let source = a.client().await;
-    a.create_stream("LARGE", &["large"]).await;
+    let (len, sizes) = match excess {
+        Excess::Payload => {
+            a.create_stream("LARGE", &["large"]).await;
+            (200_000, &["200000 bytes", "131072"][..])
+        }
+        Excess::SourceHeader => {
+            a.create_stream("UPSTREAM", &["large"]).await;
+            a.create_stream_with("LARGE", &[], json!({"sources": [{"name": "UPSTREAM"}]})).await;
+            (1 << 20, &["1048576"][..])
+        }
+    };
     a.create_stream("S", &["s"]).await;
     send(&source, "large", 0..3).await;
-    publish(&a, "large", &[], vec![b'x'; 200_000]).await;
+    publish(&a, "large", &[], vec![b'x'; len]).await;
     send(&source, "large", 4..6).await;
     start(&mut a, &mut b).await;
 
     let entry = waits_with(&b, "message-too-large", "max_payload").await;
-    assert!(["message 4:", "200000 bytes", "131072"].iter().all(|part| entry.to_string().contains(part)), "{entry}");
+    assert!(sizes.iter().chain(&["message 4:"]).all(|part| entry.to_string().contains(part)), "{entry}");
     send(&source, "s", 0..10).await;
     identical(&a, &b, "S").await;
     let mirror = b.client().await;
@@ -220,7 +239,13 @@ async fn waits_for_max_payload(nats: NatsOptions, raise: impl FnOnce(NatsOptions
 
 #[tokio::test]
 async fn a_message_above_the_servers_max_payload_waits_for_a_reload() {
-    waits_for_max_payload(NatsOptions::new().max_payload(131_072), |nats| nats.max_payload(524_288)).await;
+    waits_for_max_payload(Excess::Payload, NatsOptions::new().max_payload(131_072), |nats| nats.max_payload(524_288))
+        .await;
+}
+
+#[tokio::test]
+async fn a_message_that_its_source_header_makes_too_large_waits_for_a_reload() {
+    waits_for_max_payload(Excess::SourceHeader, NatsOptions::new(), |nats| nats.max_payload(2 << 20)).await;
 }
 
 #[tokio::test]
@@ -232,5 +257,6 @@ async fn a_message_above_the_accounts_max_payload_waits_for_a_reload() {
         )
     };
     // Of two settings with one name, the server takes the later.
-    waits_for_max_payload(NatsOptions::new().config(&limited(131_072)), |nats| nats.config(&limited(524_288))).await;
+    let nats = NatsOptions::new().config(&limited(131_072));
+    waits_for_max_payload(Excess::Payload, nats, |nats| nats.config(&limited(524_288))).await;
 }
