@@ -6,7 +6,9 @@ use std::time::Instant;
 
 use common::SOON;
 use common::admin::api;
-use common::buckets::{Kind, content, delete, get, pair_of, put, wait_for_keys, wait_for_object, wait_until_gone};
+use common::buckets::{
+    Kind, content, delete, get, pair_of, put, sync, wait_for_keys, wait_for_object, wait_until_gone,
+};
 use common::ha::{FAILOVER, Fault, Site, site, sites};
 use common::s3_proxy::{Asked, Fate, S3Proxy};
 use serde_json::json;
@@ -108,14 +110,16 @@ async fn late_requests_of_a_dead_leader_are_repaired_after_a_further_failover() 
     tokio::join!(a.rhio.finish(), b.finish());
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_late_request_across_a_restart_is_repaired_without_a_standby() {
+/// A subscriber without a standby has restarted. The proxy still holds its PUT of an object that the author has deleted.
+async fn restarted_with_a_held_put() -> (Cluster, Cluster, S3Proxy) {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
     let proxy = S3Proxy::of(&mut b).await;
     common::expect_restarts(&mut a);
     b.rhio.allow_event("object_repaired");
     common::start(&mut a, &mut b).await;
-    replicate(&a, &b, "stays", "first").await;
+    for key in ["stays", "witness"] {
+        replicate(&a, &b, key, "first").await;
+    }
 
     let skip = proxy.requests().len();
     proxy.set(|asked| if is(asked, "PUT", "deleted") { Fate::Hold } else { Fate::Pass });
@@ -125,15 +129,38 @@ async fn a_late_request_across_a_restart_is_repaired_without_a_standby() {
     delete(&a, "out", "deleted").await;
     b.start().await;
     b.rhio.wait_for_event("object_missed", SOON).await;
+    (a, b, proxy)
+}
+
+/// Waits until the late PUT has brought the object back, and until it is gone again.
+async fn assert_deleted_again(b: &Cluster) {
+    let repair = || LogEvent::code("object_repaired").field("key", "deleted").field("damage", "resurrected");
+    eventually!(SOON, "the late PUT", b.rhio.has_event(repair()) || get(b, "inbox", "deleted").await.is_some());
+    wait_until_gone(b, "inbox", "deleted").await;
+    b.rhio.wait_for_event(repair(), SOON).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_request_across_a_restart_is_repaired_without_a_standby() {
+    let (a, b, proxy) = restarted_with_a_held_put().await;
+    // The subscriber would remove the object if it followed the delete only after the PUT.
+    delete(&a, "out", "witness").await;
+    wait_until_gone(&b, "inbox", "witness").await;
+    sync(&a, &b, "deleted").await;
+    proxy.set(|_| unconditional());
+    assert_deleted_again(&b).await;
+    common::finish(a, b).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_request_is_repaired_also_after_the_first_rechecks() {
+    let (a, b, proxy) = restarted_with_a_held_put().await;
     // The delete sends one, and the rechecks follow it.
     let checks = || proxy.count(|asked| is(asked, "HEAD", "deleted"));
     let before = checks();
     eventually!(SOON, "two rechecks", checks() >= before + 3);
     proxy.set(|_| unconditional());
-
-    let event = LogEvent::code("object_repaired").field("key", "deleted").field("damage", "resurrected");
-    b.rhio.wait_for_event(event, SOON).await;
-    assert_eq!(get(&b, "inbox", "deleted").await, None);
+    assert_deleted_again(&b).await;
     common::finish(a, b).await;
 }
 
@@ -156,10 +183,7 @@ async fn a_late_request_whose_retry_has_succeeded_is_repaired() {
     delete(&a, "out", "deleted").await;
     wait_until_gone(&b, "inbox", "deleted").await;
     release.notify_one();
-
-    let event = LogEvent::code("object_repaired").field("key", "deleted").field("damage", "resurrected");
-    b.rhio.wait_for_event(event, SOON).await;
-    assert_eq!(get(&b, "inbox", "deleted").await, None);
+    assert_deleted_again(&b).await;
     common::finish(a, b).await;
 }
 

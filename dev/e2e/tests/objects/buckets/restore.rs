@@ -139,7 +139,6 @@ async fn a_restore_resumes_overwrites_nothing_and_names_what_is_missing() {
     fails(&b, &["--at", &at, "--to", "restored/none", "--prefix", "x"], "no key had that prefix").await;
     fails(&b, &["--at", &before, "--to", "restored/none"], "begins after that time").await;
     fails(&b, &["--at", &before, "--to", "restored/none"], "the earliest time after it is 20").await;
-    fails(&b, &["--at", "2999-01-01T00:00:00Z", "--to", "restored/none"], "in the future").await;
     fails(&b, &["--at", &at, "--to", "absent"], "cannot restore to bucket 'absent'").await;
 
     let segment = keys(&b, "inbox").await.into_iter().find(|key| key.starts_with(".old/.journal/")).unwrap();
@@ -147,6 +146,16 @@ async fn a_restore_resumes_overwrites_nothing_and_names_what_is_missing() {
     fails(&b, &["--at", &at, "--to", "restored/none"], "expired or is damaged").await;
     delete(&b, "inbox", &segment).await;
     b.rhio.cli_ok(&["restore", "docs", "--at", &at, "--to", "restored/again", "--prefix", "fi"]).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_time_in_the_future_is_refused() {
+    let (mut a, mut b) = sites(Kind::Folder, with_backups()).await;
+    start(&mut a, &mut b).await;
+    replicate(&a, &b, "k", b"damaged").await;
+    fails(&b, &["--at", "2999-01-01T00:00:00Z", "--to", "restored/none"], "in the future").await;
+    assert_eq!(restored(&b, "none").await, Model::new());
     finish(a, b).await;
 }
 
@@ -166,8 +175,9 @@ async fn a_restore_of_a_mirror_has_the_objects_of_both_sites() {
     replicate(&a, &b, "theirs", b"good").await;
     for key in ["stays", "edited-there", "edited-here"] {
         put(&b, "inbox", key, "good").await;
+        wait_for_object(&a, "out", key, b"good").await;
     }
-    b.rhio.cli_ok(&["wait", "inbox", "--node", "a", "--strict=false"]).await;
+    eventually!(SOON, "equal catalogs", a.rhio.cli(&["verify", "docs"]).await.status.success());
     let at = now();
     replicate(&a, &b, "edited-there", b"evil").await;
     b.rhio.cli_ok(&["restore", "docs", "--at", &at, "--to", "restored/whole"]).await;

@@ -60,21 +60,28 @@ async fn an_empty_listing_holds_deletes_on_s3() {
     finish(a, b).await;
 }
 
-#[tokio::test]
-async fn the_delete_of_the_last_object_follows() {
-    for (kind, count) in [(Kind::S3, 1), (Kind::Folder, 3)] {
-        let (mut a, mut b) = pair_of(kind, Kind::Folder, Some("follow")).await;
-        start(&mut a, &mut b).await;
-        for _ in 0..2 {
-            let objects = fill(&a, count).await;
-            wait_for_count(&b, count).await;
-            for key in &objects {
-                delete(&a, "out", key).await;
-            }
-            wait_for_count(&b, 0).await;
+async fn the_delete_of_the_last_object_follows(kind: Kind, count: usize) {
+    let (mut a, mut b) = pair_of(kind, Kind::Folder, Some("follow")).await;
+    start(&mut a, &mut b).await;
+    for _ in 0..2 {
+        let objects = fill(&a, count).await;
+        wait_for_count(&b, count).await;
+        for key in &objects {
+            delete(&a, "out", key).await;
         }
-        finish(a, b).await;
+        wait_for_count(&b, 0).await;
     }
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn the_delete_of_the_last_object_follows_from_s3() {
+    the_delete_of_the_last_object_follows(Kind::S3, 1).await;
+}
+
+#[tokio::test]
+async fn the_delete_of_the_last_object_follows_from_a_folder() {
+    the_delete_of_the_last_object_follows(Kind::Folder, 3).await;
 }
 
 #[tokio::test]

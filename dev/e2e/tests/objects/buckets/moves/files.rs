@@ -61,9 +61,13 @@ async fn await_first_copy(hub: &Cluster) {
     });
 }
 
+async fn notices(node: &Cluster) -> String {
+    node.rhio.get("/api/v1/status").await.json()["publications"][0]["notices"].to_string()
+}
+
 async fn await_notice(node: &Cluster, text: &str) {
     eventually!(SOON, text, {
-        let notices = node.rhio.get("/api/v1/status").await.json()["publications"][0]["notices"].to_string();
+        let notices = notices(node).await;
         if notices.contains(text) { Ok(()) } else { Err(notices) }
     });
 }
@@ -76,7 +80,7 @@ async fn a_file_that_rhio_may_not_check_stays_and_is_named() {
     fault.begin();
     put(&a, "out", "log", "log").await;
     start(&mut a, &mut b).await;
-    await_problem(&a, "CAP_LEASE").await;
+    eventually!(SOON, "the file's fate", problems(&a).await.contains("CAP_LEASE") || keys(&a, "out").await.is_empty());
     assert_eq!(keys(&a, "out").await, ["log"]);
     let findings = String::from_utf8(a.rhio.cli(&["check"]).await.stdout).unwrap();
     assert!(findings.contains("moves only with CAP_LEASE"), "{findings}");
@@ -128,7 +132,9 @@ async fn the_packaged_service_sees_the_writer_of_another_users_file() {
     let mut log = fs::File::options().append(true).open(out.join("log")).unwrap();
     publish(&mut a, &[&b], to_b("1s"));
     a.rhio.restart().await;
-    await_notice(&a, "'log' stays until it is no longer open").await;
+    let is_kept = async || notices(&a).await.contains("'log' stays until it is no longer open");
+    eventually!(SOON, "the file's fate", is_kept().await || !out.join("log").exists());
+    assert!(out.join("log").exists(), "the open file was deleted");
     log.write_all(b", second").unwrap();
     drop(log);
     progress_is(&a, |it| it["freed_objects"] == 1).await;
@@ -138,8 +144,13 @@ async fn the_packaged_service_sees_the_writer_of_another_users_file() {
 
 async fn assert_waits_for_min_age(mut a: Cluster, mut b: Cluster) {
     a.rhio.allow_event("move-blocked");
-    put(&a, "out", "scan", "scan").await;
+    put(&a, "out", "aged", "aged").await;
     start(&mut a, &mut b).await;
+    wait_until_gone(&a, "out", "aged").await;
+
+    publish(&mut a, &[&b], to_b("0s"));
+    a.rhio.restart().await;
+    put(&a, "out", "scan", "scan").await;
     await_problem(&a, "set 'move.min_age'").await;
     assert_eq!(keys(&a, "out").await, ["scan"]);
     let findings = String::from_utf8(a.rhio.cli(&["check"]).await.stdout).unwrap();
@@ -155,14 +166,14 @@ async fn assert_waits_for_min_age(mut a: Cluster, mut b: Cluster) {
 
 #[tokio::test]
 async fn min_age_decides_on_a_file_system_that_refuses_every_lease() {
-    let (mut a, b) = sites(Kind::Folder, to_b("0s")).await;
+    let (mut a, b) = sites(Kind::Folder, to_b("1s")).await;
     Fault::new(&mut a, "F_SETLEASE", Errno::AGAIN).begin();
     assert_waits_for_min_age(a, b).await;
 }
 
 #[tokio::test]
 async fn min_age_decides_in_a_folder_that_is_exported_over_nfs() {
-    let (mut a, b) = sites(Kind::Folder, to_b("0s")).await;
+    let (mut a, b) = sites(Kind::Folder, to_b("1s")).await;
     let Fault(exports) = Fault::new(&mut a, "etab", Errno::NOENT);
     fs::write(exports, format!("{}\t*(rw,sync)\n", a.folder().canonicalize().unwrap().display())).unwrap();
     assert_waits_for_min_age(a, b).await;
