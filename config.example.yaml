@@ -65,7 +65,7 @@
 #private_key_path: "private-key.txt"
 
 # ERROR, WARN, INFO, DEBUG or TRACE for rhio; "=TRACE" to include libraries; or a per-module filter such as
-# "rhio=INFO,async_nats=DEBUG".
+# "rhio=INFO,rhio_nats=DEBUG".
 #log_level: "INFO"
 
 # "text", or "json" for one object per line. Logs go to standard error.

@@ -9,7 +9,7 @@ config:
   bind_port: 9200
   http_bind_port: 3100
   network_id: "12345"
-  log_level: "rhio=DEBUG,async_nats=INFO"
+  log_level: "rhio=DEBUG,iroh=INFO"
   log_format: json
   access: open
   forwarding: { enabled: true, valid_for: 12h }

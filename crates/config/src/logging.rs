@@ -6,14 +6,12 @@ use thiserror::Error;
 
 /// Default log levels of other crates: warnings, or off where rhio logs on their behalf.
 ///
-/// The NATS client and the network stack know neither which node or server a line is about nor whether it matters. Both
-/// log an error when timers expire late after a freeze or a suspend, and recover by themselves a moment later. rhio
-/// logs connection events once, with the peer or the server's address, in `rhio_net` and `rhio_nats`. The same holds
-/// for their dependencies: the sockets that report the machine's addresses, and TLS, whose failures close the affected
-/// connection.
+/// The network stack knows neither which node a line is about nor whether it matters. It logs an error when timers
+/// expire late after a freeze or a suspend, and recovers by itself a moment later. rhio logs connection events once,
+/// with the peer's address, in `rhio_net`. The same holds for its dependencies: the sockets that report the machine's
+/// addresses, and TLS, whose failures close the affected connection.
 const OTHERS: &[(&str, &str)] = &[
     ("", "warn"),
-    ("async_nats", "off"),
     ("iroh", "off"),
     ("noq", "off"),
     ("irpc", "off"),
@@ -40,7 +38,7 @@ pub enum LogFormat {
 ///
 /// - `ERROR`, `WARN`, `INFO`, `DEBUG`, `TRACE`: from rhio at this level, from other crates little.
 /// - `=TRACE`: from everything at this level.
-/// - `rhio=INFO,async_nats=DEBUG`: by target, as prefixes of module paths; what is not named stays as it is by default.
+/// - `rhio=INFO,rhio_nats=DEBUG`: by target, as prefixes of module paths; what is not named stays as it is by default.
 ///
 /// Levels are read in any case; in a filter, `off` is one too.
 #[derive(Clone, Debug, PartialEq, Eq)]

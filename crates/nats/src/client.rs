@@ -1,7 +1,7 @@
 //! A NATS client: the connections of one user, and core publish, subscribe and request over them.
 //!
-//! The *reconnecting* connection is async-nats's. *Raw* connections are rhio's own, accept any bytes in subjects and
-//! headers, and never reconnect.
+//! A *raw* connection is one socket, which never reconnects. The *reconnecting* connection replaces its own when that
+//! is lost, and is shared by all management requests.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,8 +19,9 @@ use tokio::sync::Notify;
 
 use crate::connection::listener::shared::{Messages, SharedListener};
 use crate::connection::pool::Pool;
+use crate::connection::protocol::{headers, info};
 use crate::connection::raw::exchange::AskError;
-use crate::connection::reconnecting::{self, Reconnecting, RequestErrorKind, Subject};
+use crate::connection::reconnecting::{self, Outbound, Reconnecting};
 use crate::jetstream::JetStream;
 use crate::leader::gate::{Connection, Gate};
 
@@ -36,9 +37,6 @@ use domain_server::DomainServer;
 use ephemerals::Ephemerals;
 use polls::Polls;
 use small_messages::SmallMessages;
-
-/// How often a confirmed publish checks the connection.
-const CONNECTION_POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Error)]
 #[error(transparent)]
@@ -107,7 +105,7 @@ impl Stream for Subscription {
 
 /// The ack subject of a message from a work-queue or interest stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ack(pub(crate) Subject);
+pub struct Ack(pub(crate) Bytes);
 
 /// The connections of one NATS user. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -144,23 +142,22 @@ impl Client {
         self.pool.servers.set_credentials(credentials);
     }
 
-    /// Whether the CA file held the server's own certificate when this client was created. That decided which TLS
-    /// verifier is used, and the verifier does not change when the file does.
-    pub fn pins_server(&self) -> bool {
-        self.reconnecting.pins_server
-    }
-
     /// The connected server, or the last one during an outage.
     pub fn server_info(&self) -> ServerInfo {
         let info = self.reconnecting.server_info();
-        ServerInfo { server_id: info.server_id, server_name: info.server_name, version: info.version, port: info.port }
+        ServerInfo {
+            server_id: info.server_id.clone(),
+            server_name: info.server_name.clone(),
+            version: info.version.clone(),
+            port: info.port,
+        }
     }
 
     /// The id of the server that stores the streams, which changes at every restart. For another JetStream domain it is
     /// that domain's server, once that has responded. Otherwise it is the connected one.
     pub fn server_id(&self) -> String {
         let remote = if self.is_remote_domain() { self.domain_server.id() } else { None };
-        remote.unwrap_or_else(|| self.reconnecting.server_info().server_id)
+        remote.unwrap_or_else(|| self.reconnecting.server_info().server_id.clone())
     }
 
     /// Whether the streams are in another JetStream domain than the connected server.
@@ -169,7 +166,7 @@ impl Client {
     }
 
     /// Whether a JetStream domain is configured that is not this server's.
-    fn is_other_domain(&self, server: &reconnecting::ServerInfo) -> bool {
+    fn is_other_domain(&self, server: &info::ServerInfo) -> bool {
         let domain = &self.pool.servers.domain;
         domain.is_some() && *domain != server.domain
     }
@@ -183,11 +180,10 @@ impl Client {
 
     /// Reconnects if the server has denied the inbox subscription. The server does not restore a subscription when its
     /// permission returns.
-    pub(crate) async fn reconnect_if_denied(&self) {
+    pub(crate) fn reconnect_if_denied(&self) {
         if self.reconnecting.server_errors.take_inbox_denied() {
             self.listener.reconnect();
-            // It fails only when the connection is closed for good.
-            let _ = self.reconnecting.client.force_reconnect().await;
+            self.reconnecting.reconnect();
         }
     }
 
@@ -248,42 +244,33 @@ impl Client {
 
     /// The server's limit for headers and payload together, in bytes.
     pub fn max_payload(&self) -> usize {
-        self.reconnecting.client.max_payload()
+        let max = self.reconnecting.server_info().max_payload;
+        usize::try_from(max).ok().filter(|max| *max > 0).unwrap_or(usize::MAX)
     }
 
-    /// Queues a message; [`Self::flush`] waits until it is written. Fails if the subject is invalid or the connection
-    /// is closed for good.
+    /// Queues a message; [`Self::flush`] waits until it is written. Fails if the subject is invalid or the message
+    /// too large.
     pub async fn publish(&self, subject: impl Into<String>, payload: Bytes) -> Result<(), ClientError> {
-        self.reconnecting.client.publish(subject.into(), payload).await.map_err(ClientError::of)
+        let subject: String = subject.into();
+        self.reconnecting.publish(Outbound::new(subject, payload)).await.map_err(ClientError::of)
     }
 
     /// Publishes a message, and waits until a server has read it. After a reconnect it is sent again, so it may arrive
     /// twice; streams deduplicate by `id`. The caller sets the timeout.
     pub async fn publish_confirmed(&self, subject: &str, id: Option<&str>, payload: Bytes) -> Result<(), ClientError> {
-        loop {
-            // A message that is queued during an outage would always be sent twice.
-            poll_until(|| self.is_connected()).await;
-            let connection = self.connects();
-            self.reconnecting.publish_with_id(subject, id, payload.clone()).await.map_err(ClientError::of)?;
-            tokio::select! {
-                echoed = self.reconnecting.round_trip() => echoed.map_err(ClientError::of)?,
-                () = poll_until(|| self.connects() != connection) => {}
-            }
-            if self.connects() == connection {
-                return Ok(());
-            }
-        }
+        let message = Outbound::new(subject.to_owned(), payload).with_headers(id.map(|id| ("Nats-Msg-Id", id)));
+        self.reconnecting.publish_confirmed(message).await.map_err(ClientError::of)
     }
 
     /// Acknowledges a queue's message. If the ack is lost, the message is redelivered.
     pub async fn acknowledge(&self, ack: Ack) {
-        let _ = self.reconnecting.client.publish(ack.0, Bytes::from_static(b"+ACK")).await;
+        let _ = self.reconnecting.publish(Outbound::new(ack.0, Bytes::from_static(b"+ACK"))).await;
     }
 
     /// Waits until everything queued is written to the socket, which does not mean that the server has read it. It
     /// waits through an outage, so the caller sets a timeout.
     pub async fn flush(&self) -> Result<(), ClientError> {
-        self.reconnecting.client.flush().await.map_err(ClientError::of)
+        self.reconnecting.flush().await.map_err(ClientError::of)
     }
 
     /// Subscribes without a queue group, and waits for the server to confirm, up to a timeout. Fails on a bad filter.
@@ -301,29 +288,20 @@ impl Client {
     }
 
     pub async fn request(&self, subject: &str, payload: Bytes, timeout: Duration) -> Result<Reply, RequestError> {
-        match self.reconnecting.request(subject.to_owned(), payload, Some(timeout)).await {
-            Ok(response) => {
-                let header =
-                    |name| response.headers.as_ref().and_then(|headers| headers.get(name)).map(ToString::to_string);
-                let code = header("Nats-Service-Error-Code").and_then(|code| code.parse().ok());
-                Ok(Reply { code, error: header("Nats-Service-Error"), payload: response.payload })
-            }
-            Err(error) => Err(match error.kind() {
-                RequestErrorKind::NoResponders => RequestError::NoResponders,
-                RequestErrorKind::TimedOut => RequestError::TimedOut,
-                _ => RequestError::Failed(error.to_string()),
-            }),
-        }
+        let response = match self.reconnecting.request(subject.to_owned(), payload, Some(timeout)).await {
+            Ok(response) => response,
+            Err(reconnecting::RequestError::NoResponders) => return Err(RequestError::NoResponders),
+            Err(reconnecting::RequestError::TimedOut) => return Err(RequestError::TimedOut),
+            Err(error) => return Err(RequestError::Failed(error.to_string())),
+        };
+        let header =
+            |name| headers::get(&response.headers, name).map(|value| String::from_utf8_lossy(value).into_owned());
+        let code = header("Nats-Service-Error-Code").and_then(|code| code.parse().ok());
+        Ok(Reply { code, error: header("Nats-Service-Error"), payload: response.payload })
     }
 }
 
 /// A lone leaf node reports its own name as the cluster's.
-fn is_in_cluster(server: &reconnecting::ServerInfo) -> bool {
+fn is_in_cluster(server: &info::ServerInfo) -> bool {
     server.cluster.as_ref().is_some_and(|cluster| *cluster != server.server_name)
-}
-
-async fn poll_until(condition: impl Fn() -> bool) {
-    while !condition() {
-        tokio::time::sleep(CONNECTION_POLL).await;
-    }
 }

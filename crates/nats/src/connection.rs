@@ -1,9 +1,9 @@
 //! Connections to NATS servers.
 //!
-//! There are two kinds. The [reconnecting] connection is async-nats's, and carries management requests and appends to
-//! the state stream. [Raw](raw) connections are rhio's own implementation of the client [protocol], and carry the
-//! messages of applications: they accept any bytes in subjects and headers, and never reconnect. Readers check them out
-//! of a [pool], and a [listener] keeps subscriptions on one. All connections of a client share its [servers].
+//! All are [raw] connections, rhio's own implementation of the client [protocol]: they accept any bytes in subjects and
+//! headers, and never reconnect. Readers check them out of a [pool], and a [listener] keeps subscriptions on one. The
+//! [reconnecting] connection replaces its raw one when that is lost, and carries management requests and appends to the
+//! state stream. All connections of a client share its [servers].
 
 pub mod auth;
 pub(crate) mod eviction;

@@ -3,8 +3,9 @@
 //! The server's error code decides wherever there is one. It gives only text for why it closes a connection, which
 //! limit a stream has reached, and a stream's last sequence. That text is parsed here.
 
-use async_nats::jetstream::ErrorCode;
 use thiserror::Error;
+
+use crate::api_error::ErrorCode;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerFault {

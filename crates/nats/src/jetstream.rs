@@ -1,8 +1,8 @@
 //! The JetStream API. Every request goes through [`JetStream`], and fails with one [`Error`].
 //!
-//! Management requests use async-nats's reconnecting connection. There, a request that the user may not send times out,
+//! Management requests use the reconnecting connection. There, a request that the user may not send times out,
 //! and is then reported as denied. [`JetStream::over`] sends requests over a [raw connection](crate::client) instead,
-//! which reports a denial at once and returns stored messages as bytes.
+//! which reports a denial at once.
 //!
 //! These requests take the first response, even that of a deposed leader. The `leader` module guards against that.
 
@@ -34,7 +34,6 @@ pub(crate) mod subjects;
 pub(crate) mod types;
 pub mod wire;
 
-pub(crate) use append::Appender;
 pub use error::Error;
 pub(crate) use error::Kind as ErrorKind;
 use error::Operation;
@@ -93,9 +92,7 @@ impl JetStream {
     /// Opens a stream, and creates it with exactly this configuration if it is missing.
     async fn get_or_create_stream(&self, config: &StreamConfig) -> Result<Stream, Error> {
         match self.stream_request(Operation::PutStream, "INFO", &config.name, &()).await {
-            Err(error) if error.api_error().is_some_and(|error| error.code() == 404) => {
-                self.create_stream(config).await
-            }
+            Err(error) if error.api_error().is_some_and(|error| error.code == 404) => self.create_stream(config).await,
             opened => opened,
         }
     }

@@ -4,6 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+mod api_error;
 pub mod client;
 pub mod connection;
 pub mod consumers;

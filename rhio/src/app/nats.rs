@@ -142,7 +142,7 @@ pub fn adopt(client: &Client, replica_id: Option<&str>) {
 }
 
 async fn open_client(config: &rhio_config::Nats) -> Result<Client, ConnectError> {
-    let settings = ConnectSettings { subscription_capacity: 256 * 1024, ..ConnectSettings::default() };
+    let settings = ConnectSettings { subscription_capacity: 256 * 1024 };
     Box::pin(connect(config, "reads", settings)).await
 }
 

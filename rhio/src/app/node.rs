@@ -185,10 +185,9 @@ impl Node {
             patterns::test_listing(listing::streams(&tested.client), listing::streams(&self.clients.nats.client))
                 .await?;
         }
-        let is_same_verifier = tested.client.pins_server() == self.clients.nats.client.pins_server();
         // Credentials can lead to another account, and a router must not have connections to two.
         let is_same_account = tested.state.is_same_stream(&self.clients.nats.state);
-        let can_rotate = change == Change::Credentials && is_same_account && is_same_verifier;
+        let can_rotate = change == Change::Credentials && is_same_account;
         Ok(if can_rotate { Step::Rotate } else { Step::Replace(tested) })
     }
 

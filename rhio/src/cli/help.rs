@@ -57,7 +57,7 @@ Examples:
   rhio put report.pdf self/out/2026/        upload a file and print its hash
   rhio get berlin/scans/2026/ -o scans      download objects of the peer berlin into a folder
   rhio verify meters                        compare a subscription's destination with its source
-  rhio -l rhio=INFO,async_nats=DEBUG        run with debug logging for the NATS client only
+  rhio -l rhio=INFO,rhio_nats=DEBUG         run with debug logging for the NATS client only
   rhio status --url 10.0.0.7:3000 --token-file api-token.txt
 
 Exit status:

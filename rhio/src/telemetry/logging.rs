@@ -138,8 +138,8 @@ mod tests {
             tracing::error!(target: "noq_proto::connection", "e");
             tracing::warn!(target: "hyper_util", "f");
             tracing::info!(target: "hyper_util", "g");
-            tracing::error!(target: "async_nats::connector", "h");
-            tracing::debug!(target: "async_nats", "i");
+            tracing::error!(target: "rustls::conn", "h");
+            tracing::debug!(target: "rustls", "i");
             tracing::warn!(target: "netwatch::udp", "j");
             tracing::error!(target: "netlink_proto::connection", "k");
         });
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn a_filter_changes_what_it_names_and_leaves_the_rest() {
-        assert_eq!(logged("rhio=INFO,async_nats=DEBUG"), "acfhi");
+        assert_eq!(logged("rhio=INFO,rustls=DEBUG"), "acfhi");
         assert_eq!(logged("iroh=warn"), "acdf");
         assert_eq!(logged("noq_proto=error"), "acef");
         assert_eq!(logged("rhio=off, info"), "fg");

@@ -59,7 +59,7 @@ keys! {
     /// like a key is rejected; prefix it with `./`.
     PRIVATE_KEY_PATH: Key<PathBuf> = key("private_key_path", &values::PATH).default(DEFAULT_PRIVATE_KEY_PATH);
     /// `ERROR`, `WARN`, `INFO`, `DEBUG` or `TRACE` for rhio; `=TRACE` for libraries too; or a filter such as
-    /// `rhio=INFO,async_nats=DEBUG`.
+    /// `rhio=INFO,rhio_nats=DEBUG`.
     LOG_LEVEL: Key<String> = key("log_level", &LOG_FILTER).default("INFO");
     /// `text`, or `json` for one object per line.
     LOG_FORMAT: Key<LogFormat> = key("log_format", &LOG_FORMATS).default("text");
@@ -396,7 +396,7 @@ const LOG_FORMATS: Choice<LogFormat> = Choice(&[("text", LogFormat::Text), ("jso
 
 const LOG_FILTER: Text<String, LogFilterError> = Text {
     expected: "ERROR, WARN, INFO, DEBUG or TRACE, \"=TRACE\" for everything, or a filter like \
-               \"rhio=INFO,async_nats=DEBUG\"",
+               \"rhio=INFO,rhio_nats=DEBUG\"",
     parse: |text| LogFilter::parse(text).map(|_| text.to_owned()),
     schema: values::non_empty_string,
 };

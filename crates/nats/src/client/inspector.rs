@@ -63,7 +63,8 @@ impl AccountInspector {
 
     /// Whether the streams' cluster advertises exactly two servers. A client has no other way to count them.
     pub(crate) fn has_two_servers(&self) -> bool {
-        !self.client.is_remote_domain() && self.client.reconnecting.server_info().connect_urls.len() == 2
+        let server = self.client.reconnecting.server_info();
+        !self.client.is_remote_domain() && server.connect_urls.as_ref().is_some_and(|urls| urls.len() == 2)
     }
 
     /// The denial or connection error that a request such as `STREAM.CREATE.S` would meet. Changes nothing.

@@ -1,6 +1,5 @@
 //! Keeps core NATS subscriptions on a raw connection (rhio's own NATS client), and restores them after a reconnect.
 //!
-//! Anyone may publish to these subjects, so async-nats cannot carry them: a malformed header makes it drop its connection.
 //! A [`Listener`] is driven by its one reader. `shared` drives one in a task, for all subscriptions of a client.
 
 use std::collections::BTreeMap;

@@ -8,6 +8,7 @@
 //! With high availability, a connection can be made evictable: it subscribes to subjects that a standby process floods
 //! with filler, so that the server closes it as a slow consumer if this process is frozen.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use bytes::BytesMut;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::eviction::GROUP;
@@ -156,6 +157,8 @@ struct Shared {
     servers: Arc<Servers>,
     /// Held by the few evictable connections that also get the large flood, which can fill a proxy's buffers.
     flood_slot: Mutex<Option<OwnedSemaphorePermit>>,
+    /// Otherwise the denial of a consumer's deletion is only logged.
+    forwards_every_denial: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -165,6 +168,13 @@ struct Queue {
     pings: u64,
     /// The `PONG`s in the buffer.
     pongs: usize,
+    /// Signalled once the buffer is written and the socket flushed.
+    flushes: Vec<oneshot::Sender<()>>,
+}
+
+/// Checks the size of a message against a `max_payload`, which is 0 if there is no limit.
+pub(super) fn check_size(len: usize, max: u64) -> Result<(), WriteError> {
+    if max > 0 && len as u64 > max { Err(WriteError::TooLarge { len, max }) } else { Ok(()) }
 }
 
 /// Spawns the read and write tasks. `buffer` and `parser` are as the handshake left them.
@@ -190,6 +200,7 @@ where
         pongs: watch::Sender::new(0),
         servers,
         flood_slot: Mutex::default(),
+        forwards_every_denial: AtomicBool::new(false),
     });
     let (read_half, write_half) = tokio::io::split(socket);
     let (sender, batches) = mpsc::channel(MAX_BATCHES);
@@ -224,6 +235,11 @@ impl ReadHalf {
         }
     }
 
+    /// For a connection that is not pooled: it also gets the denials of consumers' deletions.
+    pub(super) fn forward_every_denial(&self) {
+        self.shared.forwards_every_denial.store(true, Ordering::Relaxed);
+    }
+
     fn take(&mut self, batch: Batch) {
         self.was_denied |= batch.items.iter().any(|item| matches!(item, Incoming::Denied(_)));
         self.items = batch.items.into_iter();
@@ -247,10 +263,7 @@ impl WriteHalf {
 
     /// Like [`publish`](Self::publish), with another `max_payload` than the server's `INFO` has. 0 is no limit.
     pub(crate) async fn publish_within(&self, message: &Publish<'_>, max: u64) -> Result<(), WriteError> {
-        let len = message.size();
-        if max > 0 && len as u64 > max {
-            return Err(WriteError::TooLarge { len, max });
-        }
+        check_size(message.size(), max)?;
         Ok(self.enqueue(|out| out.publish_as(self.shared.servers.dialect, message)).await??)
     }
 
@@ -317,6 +330,22 @@ impl WriteHalf {
             pong = pong => pong.map(|_| ()).map_err(|_| Lost::ReadTimeout),
             () = self.shared.lost.cancelled() => Err(self.shared.reason()),
         }
+    }
+
+    /// Queues a `PING` without waiting for its `PONG`.
+    pub(super) fn ping(&self) {
+        self.shared.ping();
+    }
+
+    /// The `PONG`s received so far.
+    pub(super) fn pongs(&self) -> u64 {
+        *self.shared.pongs.borrow()
+    }
+
+    /// Signals `flushed` once everything queued so far is written to the socket. It is dropped with a closed connection.
+    pub(super) fn signal_when_flushed(&self, flushed: oneshot::Sender<()>) {
+        self.shared.queue.lock().flushes.push(flushed);
+        self.shared.work.notify_one();
     }
 
     /// Whether the server accepts a control line with `len` bytes after its verb. If not, it has closed the connection.
@@ -404,10 +433,12 @@ impl Shared {
         Ok(())
     }
 
-    fn take(&self, empty: &mut WriteBuffer) {
+    /// Moves the queue into `empty`, and returns those who wait for it to be flushed.
+    fn take(&self, empty: &mut WriteBuffer) -> Vec<oneshot::Sender<()>> {
         let mut queue = self.queue.lock();
         std::mem::swap(empty, &mut queue.buffer);
         queue.pongs = 0;
+        std::mem::take(&mut queue.flushes)
     }
 
     fn close(&self, reason: Lost) {

@@ -1,127 +1,200 @@
-//! The async-nats connection, which reconnects by itself and buffers what is sent meanwhile.
+//! The reconnecting connection: a [raw](super::raw) connection that a task replaces whenever it is lost. What is sent
+//! during an outage waits in a queue. What was sent before it is not repeated, so its request times out.
 //!
-//! It carries JetStream's management requests, appends to the state stream, and rhio's own events. It cannot carry the
-//! messages of applications, because it fails on subjects and headers that are not UTF-8.
+//! It carries JetStream's management requests, appends to the state stream, and rhio's own events. Any number of
+//! requests share it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use async_nats::connection::State;
-use async_nats::{HeaderMap, Message, PublishError, Request, StatusCode, Subscriber};
-pub(crate) use async_nats::{RequestError, RequestErrorKind, ServerInfo, Subject};
 use bytes::Bytes;
-use futures_util::StreamExt;
-use tokio::sync::Mutex;
+use thiserror::Error;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 
-use super::raw::Lost;
+use super::protocol::encode::{Publish, check_subject};
+use super::protocol::info::ServerInfo;
+use super::protocol::parse::Message;
+use super::protocol::reply::is_no_responders;
+use super::raw::connect::{ConnectError, connect};
+use super::raw::{Lost, WriteError, WriteHalf, check_size};
+use super::servers::Servers;
 
-pub(crate) mod connect;
 mod monitor;
+mod responses;
 pub(crate) mod server_errors;
+mod worker;
 
+use responses::Responses;
 use server_errors::ServerErrors;
+use worker::{Command, State, Worker};
 
+/// The messages that are queued before senders wait.
+const MAX_QUEUED: usize = 2048;
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub(crate) enum RequestError {
+    #[error("no responders")]
+    NoResponders,
+    #[error("request timed out")]
+    TimedOut,
+    /// Nothing was sent.
+    #[error(transparent)]
+    Write(#[from] WriteError),
+}
+
+/// Its parts keep the connection's read buffer alive.
+#[derive(Debug)]
+pub(crate) struct Response {
+    /// The header block; empty if there are no headers.
+    pub headers: Bytes,
+    pub payload: Bytes,
+}
+
+/// A message that owns its parts, so that it can wait in the queue.
+#[derive(Clone, Debug)]
+pub(crate) struct Outbound {
+    subject: Bytes,
+    /// The header block; empty if there are no headers.
+    headers: Vec<u8>,
+    payload: Bytes,
+}
+
+impl Outbound {
+    pub fn new(subject: impl Into<Bytes>, payload: Bytes) -> Self {
+        Self { subject: subject.into(), headers: Vec::new(), payload }
+    }
+
+    pub fn with_headers<'a>(self, headers: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
+        Self { headers: rhio_core::headers::block(headers), ..self }
+    }
+
+    async fn write(&self, writer: &WriteHalf, reply: Option<&str>) -> Result<(), WriteError> {
+        let headers = [self.headers.as_slice()];
+        let reply = reply.map(str::as_bytes);
+        writer.publish(&Publish { subject: &self.subject, reply, headers: &headers, payload: &self.payload }).await
+    }
+}
+
+/// The handle of the task. Dropping it closes the connection, after what is queued has been written.
 #[derive(Debug)]
 pub(crate) struct Reconnecting {
-    pub client: async_nats::Client,
     pub server_errors: Arc<ServerErrors>,
-    /// Whether the CA file held the server's own certificate when the connection was configured.
-    pub pins_server: bool,
-    /// When the last completed round trip started.
-    round_trip_start: Mutex<Option<Instant>>,
+    commands: mpsc::Sender<Command>,
+    state: Arc<State>,
 }
 
 impl Reconnecting {
+    /// Connects as `rhio <purpose>`. Only this first attempt can fail: later ones are repeated without limit.
+    pub async fn connect(servers: &Arc<Servers>, purpose: &str) -> Result<Self, ConnectError> {
+        let (writer, reader) = connect(servers, purpose).await?;
+        let (commands, queue) = mpsc::channel(MAX_QUEUED);
+        let state = Worker::spawn(servers, purpose, queue, writer, reader);
+        Ok(Self { server_errors: Arc::clone(&state.server_errors), commands, state })
+    }
+
     /// The `INFO` of the current server, or of the last one during an outage.
-    pub fn server_info(&self) -> ServerInfo {
-        self.client.server_info()
+    pub fn server_info(&self) -> Arc<ServerInfo> {
+        Arc::clone(&self.state.info.lock())
     }
 
     pub fn is_connected(&self) -> bool {
-        self.client.connection_state() == State::Connected
+        self.state.is_connected.load(Ordering::Acquire)
     }
 
     /// Connections made so far, including the first.
     pub fn connects(&self) -> u64 {
-        self.client.statistics().connects.load(Ordering::Relaxed)
+        self.state.connects.load(Ordering::Acquire)
     }
 
-    /// Queues a message, with a `Nats-Msg-Id` if `id` is given.
-    pub async fn publish_with_id(&self, subject: &str, id: Option<&str>, payload: Bytes) -> Result<(), PublishError> {
-        let mut headers = HeaderMap::new();
-        if let Some(id) = id {
-            headers.insert("Nats-Msg-Id", id);
+    /// Replaces the connection, which restores a subscription that the server has revoked.
+    pub fn reconnect(&self) {
+        self.state.reconnect.notify_one();
+    }
+
+    /// Queues a message, and waits while the queue is full.
+    pub async fn publish(&self, message: Outbound) -> Result<(), WriteError> {
+        self.check(&message)?;
+        Ok(self.enqueue(Command::Publish(message)).await?)
+    }
+
+    /// Sends a message, again after each reconnect, until a server has read it. The caller sets the timeout.
+    pub async fn publish_confirmed(&self, message: Outbound) -> Result<(), WriteError> {
+        loop {
+            self.check(&message)?;
+            let (sender, confirmed) = oneshot::channel();
+            self.enqueue(Command::PublishConfirmed(message.clone(), sender)).await?;
+            if confirmed.await.is_ok() {
+                return Ok(());
+            }
         }
-        self.client.publish_with_headers(subject.to_owned(), headers, payload).await
     }
 
-    /// Sends a request and returns the first response. The default timeout is 10 s.
+    /// Waits until everything queued is written to a socket. Fails if that socket closes first.
+    pub async fn flush(&self) -> Result<(), Lost> {
+        let (sender, flushed) = oneshot::channel();
+        self.enqueue(Command::Flush(sender)).await?;
+        flushed.await.map_err(|_| Lost::Closed)
+    }
+
+    /// Sends a request, and returns the first response. The default timeout is 10 s.
     pub async fn request(
         &self,
         subject: String,
         payload: Bytes,
-        timeout: Option<Duration>,
-    ) -> Result<Message, RequestError> {
-        let mut request = Request::new().payload(payload);
-        if timeout.is_some() {
-            request = request.timeout(timeout);
-        }
-        self.client.send_request(subject, request).await
-    }
-
-    /// Waits until the server has echoed a message that was sent after this call; the library's `flush` only writes to the
-    /// socket. Concurrent callers share a round trip, so there is one subscription at a time. The caller sets the timeout.
-    pub async fn round_trip(&self) -> Result<(), RequestError> {
-        let called = Instant::now();
-        let mut last_start = self.round_trip_start.lock().await;
-        if last_start.is_none_or(|start| start <= called) {
-            let start = Instant::now();
-            // rhio's locks between writers use `rhio-writes.` too, so the user's permissions need no further entry.
-            let mut inbox = self.client.new_inbox();
-            inbox.insert_str(inbox.rfind('.').map_or(0, |dot| dot + 1), "rhio-writes.");
-            self.client.send_request(inbox.clone(), Request::new().inbox(inbox).timeout(None)).await?;
-            *last_start = Some(start);
-        }
-        Ok(())
-    }
-
-    /// Prepares requests that several servers may respond to.
-    pub fn scatter_gather(&self) -> ScatterGather<'_> {
-        ScatterGather { client: &self.client, inbox: None }
-    }
-}
-
-/// Sends requests and yields every response. Its calls fail only when the connection is closed for good.
-pub(crate) struct ScatterGather<'a> {
-    client: &'a async_nats::Client,
-    /// Subscribed at the first request.
-    inbox: Option<(String, Subscriber)>,
-}
-
-impl ScatterGather<'_> {
-    pub fn server_id(&self) -> String {
-        self.client.server_info().server_id
-    }
-
-    /// Sends an empty request.
-    pub async fn send(&mut self, subject: &str) -> Result<(), Lost> {
-        let (inbox, _) = match &mut self.inbox {
-            Some(subscribed) => subscribed,
-            none => {
-                let inbox = self.client.new_inbox();
-                let responses = self.client.subscribe(inbox.clone()).await.map_err(|_| Lost::ClosedLocally)?;
-                none.insert((inbox, responses))
-            }
+        limit: Option<Duration>,
+    ) -> Result<Response, RequestError> {
+        let mut requester = self.requester();
+        let exchange = async {
+            requester.send(Outbound::new(subject, payload)).await?;
+            Ok::<_, WriteError>(requester.receive().await?)
         };
-        let sent = self.client.publish_with_reply(subject.to_owned(), inbox.clone(), Bytes::new()).await;
-        sent.map_err(|_| Lost::ClosedLocally)
+        let message =
+            timeout(limit.unwrap_or(DEFAULT_TIMEOUT), exchange).await.map_err(|_| RequestError::TimedOut)??;
+        if is_no_responders(&message) {
+            return Err(RequestError::NoResponders);
+        }
+        Ok(Response { headers: message.shared_headers(), payload: message.shared_payload() })
     }
 
-    /// The next response to any of its requests; `None` for "no responders". Cancel-safe.
-    pub async fn receive(&mut self) -> Result<Option<Bytes>, Lost> {
-        let (_, responses) = self.inbox.as_mut().ok_or(Lost::ClosedLocally)?;
-        let response = responses.next().await.ok_or(Lost::ClosedLocally)?;
-        Ok((response.status != Some(StatusCode::NO_RESPONDERS)).then_some(response.payload))
+    /// Prepares requests that several servers may respond to, or whose steps have timeouts of their own.
+    pub fn requester(&self) -> Requester<'_> {
+        Requester { connection: self, responses: self.state.responses.register() }
+    }
+
+    /// Finds what the task could not report to the sender.
+    fn check(&self, message: &Outbound) -> Result<(), WriteError> {
+        check_subject(&message.subject)?;
+        check_size(message.headers.len() + message.payload.len(), self.state.info.lock().max_payload)
+    }
+
+    /// Fails only when the runtime shuts down.
+    async fn enqueue(&self, command: Command) -> Result<(), Lost> {
+        self.commands.send(command).await.map_err(|_| Lost::ClosedLocally)
+    }
+}
+
+/// Sends requests with one reply subject, and yields every response. Dropping it cancels those that are still queued.
+pub(crate) struct Requester<'a> {
+    connection: &'a Reconnecting,
+    responses: Responses<'a>,
+}
+
+impl Requester<'_> {
+    pub fn server_id(&self) -> String {
+        self.connection.server_info().server_id.clone()
+    }
+
+    /// Queues a request, and waits while the queue is full.
+    pub async fn send(&self, message: Outbound) -> Result<(), WriteError> {
+        self.connection.check(&message)?;
+        Ok(self.connection.enqueue(Command::Request(message, self.responses.reply_id)).await?)
+    }
+
+    /// The next response to any of its requests. Cancel-safe.
+    pub async fn receive(&mut self) -> Result<Message, Lost> {
+        self.responses.next().await.ok_or(Lost::ClosedLocally)
     }
 }

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_core::settings::nats::{ClientCert, Endpoint, Tls};
+use rhio_core::settings::nats::{ClientCert, Tls};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
@@ -30,14 +30,6 @@ pub(crate) async fn config(tls: Option<&Tls>) -> Result<ClientConfig, AuthError>
     let tls = tls.cloned().unwrap_or_default();
     let built = tokio::task::spawn_blocking(move || build(tls)).await;
     built.map_err(|error| AuthError::Tls(error.to_string()))?
-}
-
-/// Whether the CA file holds a certificate that is issued for one of these servers.
-pub(crate) fn pins_server(tls: &Tls, endpoints: &[Endpoint]) -> bool {
-    let names: Vec<_> = endpoints.iter().filter_map(|endpoint| ServerName::try_from(&*endpoint.host).ok()).collect();
-    let trusted = tls.ca.as_deref().and_then(|path| certificates(CA, path).ok()).unwrap_or_default();
-    let mut parsed = trusted.iter().filter_map(|certificate| ParsedCertificate::try_from(certificate).ok());
-    parsed.any(|certificate| names.iter().any(|name| verify_server_name(&certificate, name).is_ok()))
 }
 
 fn build(tls: Tls) -> Result<ClientConfig, AuthError> {

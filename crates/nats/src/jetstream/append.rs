@@ -1,33 +1,23 @@
-//! Publishes to a stream through async-nats, and waits for the acknowledgement. rhio writes its own logs and
-//! checkpoints this way, but not replicated messages.
+//! Publishes to a stream on the reconnecting connection, and waits for the acknowledgement. rhio writes its own logs
+//! and checkpoints this way, but not replicated messages.
 
-use std::error::Error as _;
+use std::time::Duration;
 
-use async_nats::HeaderMap;
-use async_nats::jetstream::Context;
-use async_nats::jetstream::context::{PublishError, PublishErrorKind};
 use bytes::Bytes;
+use tokio::time::timeout;
 
-use super::types::ApiError;
+use super::types::{ApiError, ErrorCode};
+use super::wire::{PubAck, ResponseError};
 use super::{Error, JetStream};
+use crate::connection::reconnecting::Outbound;
+use crate::connection::{AskError, WriteError};
 use crate::fault::{Limit, ServerFault};
 
-/// Appends messages. Clones share a limit of 5,000 messages in flight.
-#[derive(Clone, Debug)]
-pub(crate) struct Appender {
-    jetstream: JetStream,
-    context: Context,
-}
+/// The timeout for queueing a message, and again for its acknowledgement.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Appender {
-    /// Each call starts a background task in async-nats, so reuse the appender instead of creating one per message.
-    pub fn new(jetstream: JetStream) -> Self {
-        // The domain only affects API requests, which this context never sends.
-        Self { context: async_nats::jetstream::new(jetstream.connection.client.clone()), jetstream }
-    }
-
-    /// Appends a message, and returns its sequence. Queueing it and waiting for its acknowledgement each time out after
-    /// 5 s. `on_sent` runs between the two.
+impl JetStream {
+    /// Appends a message, and returns its sequence. `on_sent` runs when it is queued.
     pub async fn append(
         &self,
         subject: String,
@@ -35,29 +25,40 @@ impl Appender {
         payload: Bytes,
         on_sent: impl FnOnce(),
     ) -> Result<u64, Error> {
-        let sent = if headers.is_empty() {
-            self.context.publish(subject, payload).await
-        } else {
-            let mut map = HeaderMap::new();
-            headers.iter().for_each(|header| map.insert(header.0, header.1));
-            self.context.publish_with_headers(subject, map, payload).await
+        let message = Outbound::new(subject, payload).with_headers(headers.iter().copied());
+        let mut requester = self.connection.requester();
+        let exchange = async {
+            timeout(TIMEOUT, requester.send(message)).await.map_err(|_| AskError::TimedOut(TIMEOUT))??;
+            on_sent();
+            let response = timeout(TIMEOUT, requester.receive()).await.map_err(|_| AskError::TimedOut(TIMEOUT))??;
+            Ok::<_, AskError>(response)
         };
-        let ack = sent.map_err(|error| self.classify(&error))?;
-        on_sent();
-        ack.await.map(|ack| ack.sequence).map_err(|error| self.classify(&error))
+        let response = exchange.await.map_err(|error| self.explain(unanswered(&error)))?;
+        PubAck::read(&response).map(|ack| ack.seq).map_err(not_stored)
     }
+}
 
-    fn classify(&self, error: &PublishError) -> Error {
-        let fault = match error.kind() {
-            PublishErrorKind::StreamNotFound => ServerFault::Missing,
-            PublishErrorKind::TimedOut => ServerFault::NoResponse,
-            PublishErrorKind::BrokenPipe => ServerFault::Lost,
-            PublishErrorKind::MaxPayloadExceeded => ServerFault::Full(Limit::MessageSize),
-            _ => match error.source().and_then(|source| source.downcast_ref::<ApiError>()) {
-                Some(rejection) => return Error::rejected(rejection.clone(), error.to_string()),
-                None => ServerFault::Other,
-            },
-        };
-        self.jetstream.explain(Error::new(fault, error.to_string()))
+fn unanswered(error: &AskError) -> Error {
+    match error {
+        AskError::TimedOut(_) => Error::new(ServerFault::NoResponse, "timed out: didn't receive ack in time"),
+        AskError::Write(WriteError::TooLarge { .. }) => {
+            Error::new(ServerFault::Full(Limit::MessageSize), error.to_string())
+        }
+        AskError::Lost(_) => Error::new(ServerFault::Lost, error.to_string()),
+        _ => Error::other(format_args!("publish failed: {error}")),
+    }
+}
+
+fn not_stored(error: ResponseError) -> Error {
+    match error {
+        ResponseError::NoResponders => Error::new(ServerFault::Missing, "no stream found for given subject"),
+        ResponseError::Unreadable => Error::other(format_args!("publish failed: {error}")),
+        ResponseError::Server { code, err_code, description } => {
+            let rejection = ApiError { code, err_code, description };
+            let is_conflict = rejection.error_code() == ErrorCode::STREAM_WRONG_LAST_SEQUENCE;
+            let summary = if is_conflict { "wrong last sequence" } else { "publish failed" };
+            let message = format!("{summary}: {rejection}");
+            Error::rejected(rejection, message)
+        }
     }
 }

@@ -8,9 +8,9 @@ use std::fmt;
 use super::types::{ApiError, ErrorCode};
 use super::wire::ResponseError;
 use crate::connection::raw::connect::ConnectError;
+use crate::connection::reconnecting::RequestError;
 use crate::connection::reconnecting::server_errors::ServerErrors;
-use crate::connection::reconnecting::{RequestError, RequestErrorKind};
-use crate::connection::{AskError, Lost};
+use crate::connection::{AskError, Lost, WriteError};
 use crate::fault::{Limit, NoLeader, ServerFault};
 
 /// A failed JetStream request. Unless the server rejected it, it may have taken effect.
@@ -155,7 +155,7 @@ impl From<serde_json::Error> for Error {
     }
 }
 
-/// A kind of request on the reconnecting connection. The messages of its failures are those that async-nats gives them.
+/// A kind of request on the reconnecting connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
     Account,
@@ -194,8 +194,8 @@ impl Operation {
 
     /// No response arrived.
     pub fn unanswered(self, error: &RequestError) -> Error {
-        use RequestErrorKind::{InvalidSubject, MaxPayloadExceeded, NoResponders, Other, TimedOut};
-        match (self, error.kind()) {
+        use RequestError::{NoResponders, TimedOut, Write};
+        match (self, error) {
             (Self::Account | Self::PutStream, NoResponders) => {
                 Error::new(ServerFault::Disabled, "jetstream unavailable")
             }
@@ -206,11 +206,21 @@ impl Operation {
                 Error::new(ServerFault::NoResponse, "timed out")
             }
             (_, TimedOut) => self.failed(ServerFault::NoResponse, &format!("timed out: {error}")),
-            (_, InvalidSubject) => self.failed(ServerFault::Other, &format!("invalid subject: {error}")),
-            (_, MaxPayloadExceeded) => {
+            (_, Write(WriteError::TooLarge { .. })) => {
                 self.failed(ServerFault::Full(Limit::MessageSize), &format!("request failed: {error}"))
             }
-            (_, Other) => self.failed(ServerFault::Other, &format!("request failed: {error}")),
+            (_, Write(_)) => self.failed(ServerFault::Other, &format!("request failed: {error}")),
+        }
+    }
+
+    /// The response is an error, or unreadable.
+    pub fn unusable(self, error: ResponseError) -> Error {
+        match error {
+            ResponseError::Server { code, err_code, description } => {
+                self.rejected(ApiError { code, err_code, description })
+            }
+            ResponseError::NoResponders => self.unanswered(&RequestError::NoResponders),
+            ResponseError::Unreadable => self.failed(ServerFault::Other, &error.to_string()),
         }
     }
 
@@ -219,7 +229,7 @@ impl Operation {
         self.failed(ServerFault::Other, &format!("request failed: {error}"))
     }
 
-    pub fn failed(self, fault: ServerFault, cause: &str) -> Error {
+    fn failed(self, fault: ServerFault, cause: &str) -> Error {
         let prefix = match self {
             Self::OpenStream | Self::ConsumerInfo => "request error: ",
             Self::PutStream => "response error: ",
@@ -254,6 +264,7 @@ pub(super) fn check_subject(subject: &str) -> Result<(), Error> {
 
 #[cfg(test)]
 mod tests {
+    use async_nats::RequestErrorKind;
     use async_nats::jetstream::context::{
         self, ConsumerInfoError, CreateStreamError, GetStreamError, GetStreamErrorKind,
     };
@@ -264,7 +275,7 @@ mod tests {
     use crate::connection::protocol::denied::Denied;
 
     fn timeout() -> Error {
-        Operation::OpenStream.unanswered(&RequestErrorKind::TimedOut.into())
+        Operation::OpenStream.unanswered(&RequestError::TimedOut)
     }
 
     #[test]
@@ -288,9 +299,11 @@ mod tests {
 
     #[test]
     fn messages_match_those_of_async_nats() {
-        use RequestErrorKind::{MaxPayloadExceeded, NoResponders, Other, TimedOut};
-        for kind in [TimedOut, NoResponders, MaxPayloadExceeded, Other] {
-            let cause = || context::RequestError::from(RequestError::new(kind));
+        for (ours, kind) in [
+            (RequestError::TimedOut, RequestErrorKind::TimedOut),
+            (RequestError::NoResponders, RequestErrorKind::NoResponders),
+        ] {
+            let cause = || context::RequestError::from(async_nats::RequestError::new(kind));
             for (operation, expected) in [
                 (Operation::OpenStream, GetStreamError::with_source(GetStreamErrorKind::Request, cause()).to_string()),
                 (Operation::PutStream, CreateStreamError::from(cause()).to_string()),
@@ -298,19 +311,20 @@ mod tests {
                 (Operation::ConsumerInfo, ConsumerInfoError::from(cause()).to_string()),
                 (Operation::Modify, ConsumerError::from(cause()).to_string()),
             ] {
-                assert_eq!(operation.unanswered(&kind.into()).to_string(), expected, "{operation:?}");
+                assert_eq!(operation.unanswered(&ours).to_string(), expected, "{operation:?}");
             }
         }
         for code in [10014, 10026, 10059, ErrorCode::CONSUMER_OFFLINE.0] {
-            let cause: ApiError =
-                serde_json::from_value(json!({"code": 400, "err_code": code, "description": "x"})).unwrap();
+            let json = json!({"code": 400, "err_code": code, "description": "x"});
+            let ours: ApiError = serde_json::from_value(json.clone()).unwrap();
+            let cause: async_nats::jetstream::Error = serde_json::from_value(json).unwrap();
             for (operation, expected) in [
                 (Operation::PutStream, CreateStreamError::from(cause.clone()).to_string()),
                 (Operation::StreamInfo, context::RequestError::from(cause.clone()).to_string()),
                 (Operation::ConsumerInfo, ConsumerInfoError::from(cause.clone()).to_string()),
                 (Operation::Modify, ConsumerError::from(cause.clone()).to_string()),
             ] {
-                assert_eq!(operation.rejected(cause.clone()).to_string(), expected, "{operation:?}");
+                assert_eq!(operation.rejected(ours.clone()).to_string(), expected, "{operation:?}");
             }
         }
     }

@@ -1,5 +1,4 @@
-//! JetStream API requests over rhio's own NATS client. Unlike async-nats, it reports a missing permission at once, and
-//! returns subjects and headers that are not UTF-8.
+//! JetStream API requests over a raw connection. Unlike the reconnecting one, it reports a missing permission at once.
 
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::Error;
 use super::consumer::ConsumerPage;
 use super::stream_info::StreamSummary;
-use super::types::{Account, ConsumerConfig, ConsumerInfo, IntoConsumerConfig};
+use super::types::{Account, ConsumerConfig, ConsumerInfo};
 use super::wire::{self, Api, GetRequest, PurgeRequest, StoredMessage, StreamNames};
 use crate::connection::{AskError, Exchange, Message, Publish};
 
@@ -158,7 +157,7 @@ impl<'a> RawRequests<'a> {
         name: &str,
         config: ConsumerConfig,
     ) -> Result<ConsumerInfo, Error> {
-        let body = encode(&json!({ "stream_name": stream, "config": config.into_consumer_config() }));
+        let body = encode(&json!({ "stream_name": stream, "config": config }));
         self.request(&format!("CONSUMER.CREATE.{stream}.{name}"), body).await
     }
 

@@ -1,23 +1,20 @@
-//! An open JetStream stream, and the API requests about it that go through async-nats: info, purges, single messages
-//! and consumers. They take the first response, even that of a deposed leader.
+//! An open JetStream stream, and the API requests about it on the reconnecting connection: info, purges, single
+//! messages and consumers. They take the first response, even that of a deposed leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
+use serde::Serialize;
 use serde::de::IgnoredAny;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::error::{Operation, check_subject};
 use super::stream_info::StreamSummary;
-use super::types::{
-    ConsumerConfig, ConsumerInfo, ErrorCode, IntoConsumerConfig, RawMessage, StreamInfo, StreamMessage, unix_nanos,
-};
-use super::wire::{GetRequest, LastRequest, PurgeRequest};
+use super::types::{ConsumerConfig, ConsumerInfo, ErrorCode, StreamInfo, unix_nanos};
+use super::wire::{GetRequest, LastRequest, PurgeRequest, StoredMessage};
 use super::{Error, JetStream, parse};
-use crate::fault::ServerFault;
 
 /// A stream, with its info as of when it was opened or last refreshed. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -80,7 +77,6 @@ impl Stream {
         let body = json!({ "offset": offset, "deleted_details": deleted, "subjects_filter": filter });
         let payload = self.jetstream.send(Operation::StreamInfo, &self.subject("STREAM.INFO"), &body).await?;
         let info = parse(Operation::StreamInfo, &payload)?;
-        // `StreamInfo` keeps the subjects private.
         let page =
             if deleted { StreamSummary::default() } else { StreamSummary::parse(&payload).map_err(Error::other)? };
         let filter = filter.to_owned();
@@ -93,30 +89,21 @@ impl Stream {
         self.jetstream.request::<IgnoredAny>(Operation::Modify, &self.subject("STREAM.PURGE"), &body).await.map(drop)
     }
 
-    /// The last message under a filter. Fails if its headers are not UTF-8.
-    pub async fn last_message(&self, filter: &str) -> Result<Option<StreamMessage>, Error> {
+    /// The last message under a filter.
+    pub async fn last_message(&self, filter: &str) -> Result<Option<StoredMessage>, Error> {
         check_subject(filter)?;
         self.get_message(&LastRequest { filter }).await
     }
 
-    /// The first message under a filter, at or after a sequence. Fails if its headers are not UTF-8.
-    pub async fn next_message(&self, filter: &str, from: u64) -> Result<Option<StreamMessage>, Error> {
+    /// The first message under a filter, at or after a sequence.
+    pub async fn next_message(&self, filter: &str, from: u64) -> Result<Option<StoredMessage>, Error> {
         check_subject(filter)?;
         self.get_message(&GetRequest { seq: from, filter: Some(filter) }).await
     }
 
-    async fn get_message(&self, body: &(impl Serialize + Sync)) -> Result<Option<StreamMessage>, Error> {
-        #[derive(Deserialize)]
-        struct Found {
-            message: RawMessage,
-        }
-        match self.jetstream.request(Operation::GetMessage, &self.subject("STREAM.MSG.GET"), body).await {
-            Ok(Found { message }) => StreamMessage::try_from(message)
-                .map(Some)
-                .map_err(|error| Operation::GetMessage.failed(ServerFault::Other, &error.to_string())),
-            Err(error) if error.has_code(ErrorCode::NO_MESSAGE_FOUND) => Ok(None),
-            Err(error) => Err(error),
-        }
+    async fn get_message(&self, body: &(impl Serialize + Sync)) -> Result<Option<StoredMessage>, Error> {
+        let payload = self.jetstream.send(Operation::GetMessage, &self.subject("STREAM.MSG.GET"), body).await?;
+        StoredMessage::parse(&payload).map_err(|error| Operation::GetMessage.unusable(error))
     }
 
     /// Creates a pull consumer, or updates the one with its name.
@@ -128,7 +115,7 @@ impl Stream {
                 subject.extend([".", &config.filter_subject]);
             }
         }
-        let body = json!({ "stream_name": self.name(), "config": config.into_consumer_config(), "action": "" });
+        let body = json!({ "stream_name": self.name(), "config": config, "action": "" });
         self.jetstream.request(Operation::Modify, &subject, &body).await
     }
 

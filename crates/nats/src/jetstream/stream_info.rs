@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use super::types::{ClusterInfo, DiscardPolicy, RetentionPolicy};
 use super::wire::{self, ResponseError};
 
-/// The fields of a response that rhio needs on raw connections, and those that async-nats's type lacks.
+/// The fields of a response that rhio needs on raw connections, and the page of subjects that `StreamInfo` omits.
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct StreamSummary {
     pub config: Config,

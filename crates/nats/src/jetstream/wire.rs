@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::api_error::ApiError;
 use crate::connection::protocol::parse::Message;
 use crate::connection::protocol::{headers, reply};
 use crate::fault::DUPLICATE_IN_FLIGHT;
@@ -265,21 +266,11 @@ struct PubResponse<'a> {
     seq: u64,
     #[serde(default)]
     duplicate: bool,
-    error: Option<ErrorBody>,
+    error: Option<ApiError>,
 }
 
-#[derive(Deserialize)]
-struct ErrorBody {
-    #[serde(default)]
-    code: u16,
-    #[serde(default)]
-    err_code: u32,
-    #[serde(default)]
-    description: String,
-}
-
-impl From<ErrorBody> for ResponseError {
-    fn from(error: ErrorBody) -> Self {
+impl From<ApiError> for ResponseError {
+    fn from(error: ApiError) -> Self {
         Self::Server { code: error.code, err_code: error.err_code, description: error.description }
     }
 }
@@ -347,7 +338,7 @@ pub(super) fn read<T: DeserializeOwned>(response: &Message) -> Result<T, Respons
 pub(super) fn parse<T: DeserializeOwned>(payload: &[u8]) -> Result<T, ResponseError> {
     #[derive(Deserialize)]
     struct Failure {
-        error: ErrorBody,
+        error: ApiError,
     }
     match serde_json::from_slice(payload) {
         Ok(Failure { error }) => Err(error.into()),

@@ -19,7 +19,7 @@ use crate::connection::protocol::parse::Message;
 use crate::connection::protocol::reply::is_no_responders;
 use crate::connection::raw::Incoming;
 use crate::connection::raw::exchange::{AskError, Exchange};
-use crate::connection::reconnecting::ScatterGather;
+use crate::connection::reconnecting::{Outbound, Requester};
 use crate::fault::NoLeader;
 use crate::jetstream::stream_info::StreamSummary;
 use crate::jetstream::types::ErrorCode;
@@ -205,17 +205,18 @@ impl<F: FnMut(u64, &Message)> Connection for Raw<'_, F> {
     }
 }
 
-impl Connection for ScatterGather<'_> {
+impl Connection for Requester<'_> {
     fn server(&self) -> String {
         self.server_id()
     }
 
     async fn request(&mut self, subject: &str) -> Result<(), AskError> {
-        Ok(self.send(subject).await?)
+        Ok(self.send(Outbound::new(subject.to_owned(), Bytes::new())).await?)
     }
 
     async fn response(&mut self) -> Result<Option<Bytes>, AskError> {
-        Ok(self.receive().await?)
+        let message = self.receive().await?;
+        Ok((!is_no_responders(&message)).then(|| message.shared_payload()))
     }
 }
 

@@ -86,8 +86,8 @@ impl ManagedStream {
     /// not create that one, or its settings would lose data.
     pub async fn open(client: &Client, state: &nats::State, spec: &Spec) -> Result<Self, Error> {
         let name = &spec.name;
-        client.reconnect_if_denied().await;
-        // Permissions are checked first, because on the async-nats connection a denied request would only time out.
+        client.reconnect_if_denied();
+        // Permissions are checked first, because on the reconnecting connection a denied request would only time out.
         if let Some(error) = client.jetstream.find_denial(&[format!("STREAM.INFO.{name}")]).await {
             return Err(Error::from(error).on(name));
         }

@@ -224,7 +224,7 @@ async fn consume(
         Start::At(seq) => DeliverPolicy::ByStartSequence { start_sequence: seq.max(1) },
         Start::After(time) => {
             let start_time = UNIX_EPOCH + Duration::from_nanos(time) + Duration::from_nanos(1);
-            DeliverPolicy::ByStartTime { start_time: start_time.into() }
+            DeliverPolicy::ByStartTime { start_time }
         }
         Start::Last => DeliverPolicy::Last,
     };

@@ -13,6 +13,7 @@ use tracing::info;
 
 use super::{SourceError, SourceStream};
 use crate::client::Ack;
+use crate::connection::reconnecting::Outbound;
 use crate::jetstream;
 use crate::jetstream::consumer::hashed_name;
 use crate::jetstream::types::{AckPolicy, ConsumerConfig, ConsumerInfo, DeliverPolicy, ErrorCode};
@@ -216,7 +217,7 @@ impl QueueConsumer {
         let before = self.info().await?;
         let count = acks.len();
         for Ack(subject) in acks {
-            let sent = source.client.reconnecting.client.publish(subject, Bytes::from_static(NAK)).await;
+            let sent = source.client.reconnecting.publish(Outbound::new(subject, Bytes::from_static(NAK))).await;
             sent.map_err(|error| source.failed(jetstream::Error::other(error)))?;
         }
         let start = Instant::now();

@@ -109,7 +109,7 @@ impl SourceStream {
     /// The timestamp of its oldest message when it was opened, in nanoseconds since the Unix epoch.
     pub fn oldest(&self) -> Option<u64> {
         let state = &self.stream.cached_info().state;
-        u64::try_from(state.first_timestamp.unix_timestamp_nanos()).ok().filter(|_| state.messages > 0)
+        Some(unix_nanos(state.first_timestamp)).filter(|time| *time > 0 && state.messages > 0)
     }
 
     /// Whether NATS fills it from other streams.

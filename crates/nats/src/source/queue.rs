@@ -12,7 +12,6 @@ use rhio_core::jetstream::delivery_order::{DeliveryNumbers, Sequenced, Sequencer
 use super::SourceError;
 use super::consumer::QueueConsumer;
 use crate::client::Ack;
-use crate::connection::reconnecting::Subject;
 use crate::jetstream::wire::GetRequest;
 use crate::read::puller::{IDLE_TIMEOUT, Puller};
 use crate::read::single::get_all;
@@ -71,7 +70,7 @@ impl QueueReader {
                     let (message, delivery) = self.puller.next().await?;
                     self.pending = delivery.pending;
                     // Copied: the handle may be kept for long, and must not pin the read buffer.
-                    let ack = delivery.ack.and_then(|ack| Subject::from_utf8(Bytes::copy_from_slice(&ack)).ok());
+                    let ack = delivery.ack.map(|ack| Bytes::copy_from_slice(&ack));
                     let numbers =
                         DeliveryNumbers { seq: message.seq, delivery: delivery.number, is_first: delivery.is_first };
                     self.sequencer.delivered(numbers, (!lacks_payload(&message)).then_some(message), ack.map(Ack));

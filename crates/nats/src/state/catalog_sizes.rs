@@ -11,7 +11,7 @@ use rhio_core::log::total::Total;
 
 use super::subject::StatePattern;
 use crate::client::Client;
-use crate::jetstream::types::StreamMessage;
+use crate::jetstream::wire::StoredMessage;
 use crate::jetstream::{Error, Stream};
 
 /// Maximum number of an author's descriptors that are read.
@@ -43,8 +43,8 @@ pub async fn read(
     let mut from = 1;
     for _ in 0..MAX_LOGS {
         let Some(message) = stream.next_message(&descriptors, from).await? else { break };
-        from = message.sequence.saturating_add(1);
-        let Ok(descriptor) = LogDescriptor::read(&mut Decoder::new(message.payload)) else { continue };
+        from = message.seq.saturating_add(1);
+        let Ok(descriptor) = LogDescriptor::read(&mut Decoder::new(message.payload.into())) else { continue };
         let Some(bucket) = descriptor.bucket_name() else { continue };
         let log = descriptor.id();
         let commits = if author == node { StatePattern::Log(log) } else { StatePattern::Copies { author, log } };
@@ -60,6 +60,6 @@ async fn size(stream: &Stream, commits: &str, bucket: &str) -> Result<Option<Cat
     Ok(Some(CatalogSize { bucket: bucket.to_owned(), total: last.after(), sample }))
 }
 
-fn last_operation(message: StreamMessage) -> Option<Operation> {
-    Operation::read_stored(Commit::decode(message.payload).ok()?.operations.pop()?).ok()
+fn last_operation(message: StoredMessage) -> Option<Operation> {
+    Operation::read_stored(Commit::decode(message.payload.into()).ok()?.operations.pop()?).ok()
 }

@@ -46,8 +46,11 @@ pub async fn read(client: &Client, state_stream: &str, node: PublicKey) -> Resul
         reads.buffered(MAX_CONCURRENT_REQUESTS).map_ok(|last| last.map(|it| it.payload)).try_collect::<Vec<_>>()
     };
     let descriptors = payloads(|it| matches!(it, StateSubject::Descriptor { .. })).await?;
-    let logs =
-        descriptors.into_iter().flatten().filter_map(|it| LogDescriptor::read(&mut Decoder::new(it)).ok()).collect();
+    let logs = descriptors
+        .into_iter()
+        .flatten()
+        .filter_map(|it| LogDescriptor::read(&mut Decoder::new(it.into())).ok())
+        .collect();
     let records = payloads(|it| matches!(it, StateSubject::Matched(_))).await?;
     let matched = records.into_iter().flatten().filter_map(|it| serde_json::from_slice(&it).ok()).collect();
     Ok(Some(Contents { subjects, logs, matched }))

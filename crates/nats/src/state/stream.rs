@@ -26,8 +26,9 @@ use super::subject::{StatePattern, StateSubject};
 use crate::client::Client;
 use crate::fault::{Limit, ServerFault};
 use crate::jetstream::creation::storage_type;
-use crate::jetstream::types::{DiscardPolicy, ErrorCode, StreamConfig, StreamMessage, unix_nanos};
-use crate::jetstream::{self, Appender, Detail, Error, JetStream, Stream};
+use crate::jetstream::types::{DiscardPolicy, ErrorCode, StreamConfig};
+use crate::jetstream::wire::StoredMessage;
+use crate::jetstream::{self, Detail, Error, JetStream, Stream};
 use crate::leader;
 use crate::leader::gate::require_leader;
 use crate::read::listings::{scan_subjects, subjects_fit};
@@ -86,11 +87,10 @@ impl StateMessage {
     }
 }
 
-impl From<StreamMessage> for StateMessage {
-    fn from(message: StreamMessage) -> Self {
-        let header = message.headers.get(FirstStored::HEADER);
-        let moved_from = header.and_then(|header| FirstStored::decode(header.as_str().as_bytes()));
-        Self { seq: message.sequence, time: unix_nanos(message.time), moved_from, payload: message.payload }
+impl From<StoredMessage> for StateMessage {
+    fn from(message: StoredMessage) -> Self {
+        let moved_from = headers::get(&message.headers, FirstStored::HEADER).and_then(FirstStored::decode);
+        Self { seq: message.seq, time: message.time, moved_from, payload: message.payload.into() }
     }
 }
 
@@ -98,7 +98,6 @@ impl From<StreamMessage> for StateMessage {
 pub(crate) struct StateStream {
     pub client: Client,
     stream: Stream,
-    appender: Appender,
     /// The configuration with which a deleted stream is recreated.
     wanted: StreamConfig,
 }
@@ -120,12 +119,12 @@ impl StateStream {
                 return Err(diagnose(jetstream, &wanted.name, error.without_denial(), "UPDATE").await);
             }
         }
-        Ok(Self { client: client.clone(), stream, appender: Appender::new(jetstream.clone()), wanted })
+        Ok(Self { client: client.clone(), stream, wanted })
     }
 
     /// Recreates the stream if it was deleted.
     pub async fn ensure(&self) -> Result<(), StateError> {
-        self.client.reconnect_if_denied().await;
+        self.client.reconnect_if_denied();
         self.client.refresh_domain_server().await;
         let stream = match self.client.jetstream.get_stream(self.name()).await {
             Err(error) if error.is_missing() => {
@@ -162,7 +161,7 @@ impl StateStream {
 
     /// Waits until only the stream's current leader responds.
     pub async fn await_leader(&self) -> Result<(), StateError> {
-        let wait = self.client.await_leader(self.client.reconnecting.scatter_gather(), self.name()).await;
+        let wait = self.client.await_leader(self.client.reconnecting.requester(), self.name()).await;
         let wait = wait.map_err(|error| StateError::Request { stream: self.name().to_owned(), error })?;
         require_leader(wait).map_err(|error| self.failed(self.client.jetstream.explain(error)))
     }
@@ -222,7 +221,7 @@ impl StateStream {
 
     /// Appends a message unconditionally.
     pub async fn put(&self, subject: String, payload: Bytes) -> Result<(), StateError> {
-        match self.appender.append(subject, &[], payload, || {}).await {
+        match self.client.jetstream.append(subject, &[], payload, || {}).await {
             Ok(_) => Ok(()),
             Err(error) => Err(Box::pin(self.write_failed(error)).await),
         }
@@ -260,7 +259,7 @@ impl StateStream {
             None => &[condition],
         };
         loop {
-            match self.appender.append(subject.to_owned(), headers, payload.clone(), &on_sent).await {
+            match self.client.jetstream.append(subject.to_owned(), headers, payload.clone(), &on_sent).await {
                 Err(error) if error.fault() == WRITE_IN_FLIGHT && Instant::now() < deadline => {}
                 Err(error) if error.fault().is_wrong_last_sequence() => return Err(self.conflict()),
                 Err(error) => return Err(Box::pin(self.write_failed(error)).await),

@@ -14,6 +14,7 @@ mod faults;
 mod login;
 mod mock;
 mod permissions;
+mod reconnect;
 mod speed;
 
 use std::time::Duration;

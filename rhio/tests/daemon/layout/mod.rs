@@ -124,7 +124,6 @@ const ALLOWED: &[(&str, &[&str])] = &[
 
 /// The crates that may use each library.
 const BEHIND: &[(&str, &[&str])] = &[
-    ("async-nats", &["rhio-nats"]),
     ("iroh", &["rhio-blobs", "rhio-net"]),
     ("iroh-blobs", &["rhio-blobs"]),
     ("noq", &["rhio-net"]),
@@ -188,6 +187,9 @@ fn an_edit_of_the_data_path_compiles_no_end_to_end_test() {
 #[test]
 fn each_library_is_confined_to_its_crates() {
     let all = dependencies();
+    for (name, _) in ALLOWED {
+        assert!(!all[*name].contains("async-nats"), "{name} has a second NATS client; async-nats is only for tests");
+    }
     for (library, allowed) in BEHIND {
         let users: Vec<_> =
             ALLOWED.iter().map(|(name, _)| *name).filter(|name| all[*name].contains(*library)).collect();

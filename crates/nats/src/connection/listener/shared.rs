@@ -184,7 +184,7 @@ impl Worker {
                     );
                 }
             }
-            // The client's async-nats connection already reports outages.
+            // The client's reconnecting connection already reports outages.
             AskError::Connect(_) => debug!(%error, "failed to connect the NATS service; retrying"),
             _ => debug!(%error, "NATS service connection closed; reconnecting"),
         }

@@ -147,8 +147,8 @@ impl WriteBuffer {
 
     /// `SUB`, in a queue group if one is given.
     pub fn subscribe(&mut self, subject: &[u8], group: Option<&[u8]>, sid: u64) -> Result<(), EncodeError> {
-        check(subject)?;
-        group.map_or(Ok(()), check)?;
+        check_subject(subject)?;
+        group.map_or(Ok(()), check_subject)?;
         self.put(b"SUB ");
         for name in std::iter::once(subject).chain(group) {
             self.put(name);
@@ -182,7 +182,7 @@ impl WriteBuffer {
     }
 
     fn interest(&mut self, verb: &[u8], subject: &[u8]) -> Result<(), EncodeError> {
-        check(subject)?;
+        check_subject(subject)?;
         [verb, subject, b"\r\n"].into_iter().for_each(|piece| self.put(piece));
         Ok(())
     }
@@ -192,8 +192,8 @@ impl WriteBuffer {
     }
 
     pub fn publish_as(&mut self, dialect: Dialect, message: &Publish<'_>) -> Result<(), EncodeError> {
-        check(message.subject)?;
-        message.reply.map_or(Ok(()), check)?;
+        check_subject(message.subject)?;
+        message.reply.map_or(Ok(()), check_subject)?;
         let header_len = message.header_len();
         self.put(match (dialect, header_len) {
             (Dialect::Client, 0) => b"PUB ",
@@ -236,7 +236,7 @@ impl WriteBuffer {
     }
 }
 
-fn check(subject: &[u8]) -> Result<(), EncodeError> {
+pub(crate) fn check_subject(subject: &[u8]) -> Result<(), EncodeError> {
     let blank = |byte: &u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
     if subject.is_empty() || subject.iter().any(blank) { Err(EncodeError::Subject) } else { Ok(()) }
 }

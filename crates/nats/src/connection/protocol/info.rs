@@ -14,6 +14,7 @@ pub struct ServerInfo {
     pub version: String,
     /// The address at which this port listens, or the one that the server advertises for it.
     pub host: String,
+    pub port: u16,
     pub cluster: Option<String>,
     pub domain: Option<String>,
     /// The limit for headers and payload together, in bytes; 0 if there is none.

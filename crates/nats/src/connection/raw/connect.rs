@@ -62,23 +62,6 @@ pub enum ConnectError {
     Auth(AuthError),
 }
 
-impl tls::HandshakeFailure for ConnectError {
-    /// Whether the server closed the connection before its `INFO`, so that it may expect the TLS handshake first.
-    fn is_closed_without_data(&self) -> bool {
-        // async-nats reports this only as text.
-        matches!(self, Self::Unreachable { reason, .. } if reason.contains("got nothing"))
-    }
-
-    /// Whether an attempt that began with TLS reached a server that speaks it, so that this error is the one to report.
-    fn is_from_tls_server(&self) -> bool {
-        match self {
-            Self::Unauthorized { .. } | Self::ConnectionLimit { .. } => true,
-            Self::Tls { reason, .. } => !is_plain_text(reason),
-            Self::Unreachable { .. } | Self::File { .. } | Self::Auth(_) => false,
-        }
-    }
-}
-
 impl From<AuthError> for ConnectError {
     fn from(error: AuthError) -> Self {
         match error {
@@ -108,7 +91,17 @@ pub(crate) struct Requirements {
 pub(crate) async fn connect_with(
     servers: &Arc<Servers>,
     purpose: &str,
+    needs: Requirements,
+) -> Result<(WriteHalf, ReadHalf), ConnectError> {
+    connect_observed(servers, purpose, needs, &mut Vec::new()).await
+}
+
+/// If no server is suitable, `observed` gets every failure, also those of discovered servers.
+pub(crate) async fn connect_observed(
+    servers: &Arc<Servers>,
+    purpose: &str,
     mut needs: Requirements,
+    observed: &mut Vec<(Endpoint, EndpointFailure)>,
 ) -> Result<(WriteHalf, ReadHalf), ConnectError> {
     needs.small_buffers &= servers.replica.get().is_some();
     // Unusable files are reported first, whatever the state of the servers.
@@ -135,6 +128,7 @@ pub(crate) async fn connect_with(
         }
     }
     let Search { mut failures, fallback, .. } = search;
+    observed.extend(failures.iter().map(|(endpoint, failure)| ((*endpoint).clone(), failure.clone())));
     // Discovered servers are known by IP address, and their certificates may be for names. Their errors would hide a
     // cause that the operator can fix.
     failures.retain(|(endpoint, _)| servers.endpoint.contains(endpoint));
@@ -211,14 +205,19 @@ impl<'a> Search<'a> {
 }
 
 /// Why the attempt at one server failed.
-#[derive(Debug, Error)]
-enum EndpointFailure {
+#[derive(Clone, Debug, Error)]
+pub(crate) enum EndpointFailure {
     #[error("{0}")]
     Unauthorized(String),
     #[error("{0}")]
     Tls(String),
     #[error("{0}")]
     ConnectionLimit(String),
+    #[error("{0}")]
+    Dns(String),
+    /// An error of the socket.
+    #[error("{0}")]
+    Io(String),
     #[error("{0}")]
     Unreachable(String),
     #[error("the server closed the connection before sending {0}")]
@@ -234,7 +233,7 @@ impl EndpointFailure {
             Self::Auth(_) | Self::Unauthorized(_) => 3,
             Self::Tls(_) => 2,
             Self::ConnectionLimit(_) => 1,
-            Self::Unreachable(_) | Self::Closed(_) => 0,
+            Self::Dns(_) | Self::Io(_) | Self::Unreachable(_) | Self::Closed(_) => 0,
         }
     }
 }
@@ -248,7 +247,7 @@ impl tls::HandshakeFailure for EndpointFailure {
         match self {
             Self::Unauthorized(_) | Self::ConnectionLimit(_) => true,
             Self::Tls(reason) => !is_plain_text(reason) && reason != SLOW_HANDSHAKE,
-            Self::Unreachable(_) | Self::Closed(_) | Self::Auth(_) => false,
+            Self::Dns(_) | Self::Io(_) | Self::Unreachable(_) | Self::Closed(_) | Self::Auth(_) => false,
         }
     }
 }
@@ -257,7 +256,7 @@ impl From<io::Error> for EndpointFailure {
     /// A rejected client certificate shows up as a read error.
     fn from(error: io::Error) -> Self {
         let is_tls = error.get_ref().is_some_and(|inside| inside.is::<rustls::Error>());
-        if is_tls { Self::Tls(error.to_string()) } else { Self::Unreachable(error.to_string()) }
+        if is_tls { Self::Tls(error.to_string()) } else { Self::Io(error.to_string()) }
     }
 }
 
@@ -376,8 +375,11 @@ async fn start_tls(servers: &Servers, endpoint: &Endpoint, socket: Socket) -> Re
 
 /// Resolves a name. The order is random, so that connections spread over its servers.
 async fn addresses(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, EndpointFailure> {
-    let mut found =
-        within(LOOKUP_TIMEOUT, "DNS resolution", rhio_dial::lookup(&endpoint.host, endpoint.port)).await??;
+    let lookup = async {
+        let found = within(LOOKUP_TIMEOUT, "DNS resolution", rhio_dial::lookup(&endpoint.host, endpoint.port)).await?;
+        found.map_err(EndpointFailure::from)
+    };
+    let mut found = lookup.await.map_err(|failure| EndpointFailure::Dns(failure.to_string()))?;
     fastrand::shuffle(&mut found);
     found.truncate(MAX_ADDRESSES);
     Ok(found)
@@ -430,6 +432,7 @@ async fn log_in(
     let mut out = WriteBuffer::default();
     let name = format!("rhio {purpose}");
     let client = client_info(&name, session.is_secure, login);
+    tracing::trace!(?client, server = info.server_name, "sending CONNECT");
     session.parser = Parser::new(servers.dialect);
     match servers.dialect {
         Dialect::Client => {

@@ -2,6 +2,7 @@
 //! batches to the connection's owner. It pauses while the owner has `MAX_READ_AHEAD` bytes of them unconsumed.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -130,7 +131,9 @@ fn handle(op: ServerOp, batcher: &mut Batcher, shared: &Shared) -> Result<(), Lo
         }
         ServerOp::Error(text) => match Denied::read(&text) {
             // It is only logged, because the pool may have given the connection to another caller by now.
-            Some(denied) if denied.is_consumer_delete() => shared.servers.log_error(&denied.text),
+            Some(denied) if denied.is_consumer_delete() && !shared.forwards_every_denial.load(Ordering::Relaxed) => {
+                shared.servers.log_error(&denied.text);
+            }
             Some(denied) => batcher.push(Incoming::Denied(denied), text.len()),
             None => {
                 let message = String::from_utf8_lossy(&text).into_owned();

@@ -30,7 +30,7 @@ async fn write<S: AsyncWrite + Unpin>(socket: &mut S, shared: &Shared) -> Result
     let mut memory = shared.servers.write_buffers.join();
     let mut is_flushed = true;
     loop {
-        shared.take(&mut buffer);
+        let flushes = shared.take(&mut buffer);
         if !buffer.is_empty() {
             // `take` has moved the whole queue into `buffer`, so this wakes the senders that wait for queue space.
             shared.written.notify_waiters();
@@ -41,8 +41,15 @@ async fn write<S: AsyncWrite + Unpin>(socket: &mut S, shared: &Shared) -> Result
         } else if !is_flushed {
             with_deadline(socket.flush()).await?;
             is_flushed = true;
-        } else {
+        } else if flushes.is_empty() {
             shared.work.notified().await;
+        }
+        if !flushes.is_empty() {
+            with_deadline(socket.flush()).await?;
+            is_flushed = true;
+            for flushed in flushes {
+                let _ = flushed.send(());
+            }
         }
     }
 }

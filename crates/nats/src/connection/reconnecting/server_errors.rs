@@ -1,4 +1,4 @@
-//! Recent permission and authentication errors of the async-nats connection. Its requests only time out in these cases,
+//! Recent permission and authentication errors of the reconnecting connection. Its requests only time out in these cases,
 //! so the cause is recorded here.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::connection::protocol::denied::{Denied, Operation};
 
-/// How long a permission error can explain a timeout. async-nats waits up to ten seconds for a response.
+/// How long a permission error can explain a timeout. A request waits up to ten seconds for a response.
 const DENIAL_TTL: Duration = Duration::from_secs(12);
 
 #[derive(Debug, Default)]

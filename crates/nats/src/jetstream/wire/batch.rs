@@ -7,7 +7,8 @@ use std::borrow::Cow;
 use rhio_core::codec::{decimal, put_decimal};
 use serde::Deserialize;
 
-use super::{ErrorBody, ResponseError};
+use super::ResponseError;
+use crate::api_error::ApiError;
 use crate::connection::protocol::parse::Message;
 use crate::connection::protocol::reply::is_no_responders;
 
@@ -87,7 +88,7 @@ struct Body<'a> {
     seq: u64,
     msgs: Option<u16>,
     count: Option<usize>,
-    error: Option<ErrorBody>,
+    error: Option<ApiError>,
 }
 
 impl<'a> BatchReply<'a> {

@@ -9,7 +9,8 @@ use data_encoding::BASE64;
 use rhio_core::codec::decimal;
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::{ErrorBody, ResponseError, check_responders};
+use super::{ResponseError, check_responders};
+use crate::api_error::{ApiError, ErrorCode};
 use crate::connection::protocol::headers::{self, CRLF, VERSION};
 use crate::connection::protocol::parse::Message;
 
@@ -71,7 +72,7 @@ pub struct StoredMessage {
 struct GetResponse<'a> {
     #[serde(borrow)]
     message: Option<GetMessage<'a>>,
-    error: Option<ErrorBody>,
+    error: Option<ApiError>,
 }
 
 #[derive(Deserialize)]
@@ -88,12 +89,15 @@ struct GetMessage<'a> {
 impl StoredMessage {
     /// Parses a response from [`Api::get`](super::Api::get); `None` if there is no such message.
     pub fn read(message: &Message) -> Result<Option<Self>, ResponseError> {
-        const NO_MESSAGE: u32 = 10037;
         check_responders(message)?;
-        let response: GetResponse<'_> =
-            serde_json::from_slice(message.payload()).map_err(|_| ResponseError::Unreadable)?;
+        Self::parse(message.payload())
+    }
+
+    /// The same from the response's payload.
+    pub(crate) fn parse(payload: &[u8]) -> Result<Option<Self>, ResponseError> {
+        let response: GetResponse<'_> = serde_json::from_slice(payload).map_err(|_| ResponseError::Unreadable)?;
         match (response.message, response.error) {
-            (_, Some(error)) if error.err_code == NO_MESSAGE => Ok(None),
+            (_, Some(error)) if error.error_code() == ErrorCode::NO_MESSAGE_FOUND => Ok(None),
             (_, Some(error)) => Err(error.into()),
             (None, None) => Err(ResponseError::Unreadable),
             (Some(found), None) => {

@@ -34,7 +34,7 @@ async fn replicates(server: NatsOptions, extra: &str, login: impl Fn() -> Option
     for cluster in [&mut a, &mut b] {
         expect_departures(cluster);
         // At this level, libraries log their internals.
-        for target in ["\"target\":\"iroh", "\"target\":\"noq", "\"target\":\"netwatch", "\"target\":\"async_nats"] {
+        for target in ["\"target\":\"iroh", "\"target\":\"noq", "\"target\":\"netwatch"] {
             cluster.rhio.allow_text(target);
         }
     }

@@ -7,7 +7,6 @@ use common::login::{Certificates, client_tls, creds, operator_mode};
 use nkeys::KeyPair;
 use rhio_config::{Credentials, Nats, Secret, Tls};
 use rhio_nats::client::connect::{ConnectError, ConnectSettings, connect};
-use rhio_nats::connection::servers::Servers;
 use testkit::{NatsOptions, NatsServer, PortLease, eventually};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
@@ -24,7 +23,7 @@ fn nats_at(endpoint: &str, credentials: Option<Credentials>) -> Nats {
     Nats { credentials, ..loaded.config.nats }
 }
 
-/// Connects and echoes a message, which uses both the async-nats connection and a raw one.
+/// Connects and echoes a message, which uses both the reconnecting connection and that for subscriptions.
 async fn assert_works(config: &Nats) {
     let client = connect(config, "test", ConnectSettings::default()).await.unwrap_or_else(|error| panic!("{error}"));
     assert_echo(&client).await;
@@ -191,17 +190,9 @@ async fn an_advertised_server_replaces_the_listed_one_over_tls() {
     assert_echo(&client).await;
 }
 
-/// The errors of the async-nats connection and of a raw one.
-async fn refusals(config: &Nats) -> [ConnectError; 2] {
-    let servers = Servers::new(config.clone());
-    let (library, raw) = tokio::join!(refusal(config), rhio_nats::connection::raw::connect::connect(&servers, "test"));
-    [library, raw.expect_err("an error")]
-}
-
 async fn assert_tls_fails(config: &Nats, fragment: &str) {
-    for error in refusals(config).await {
-        assert!(matches!(&error, ConnectError::Tls { reason, .. } if reason.contains(fragment)), "{error:?}");
-    }
+    let error = refusal(config).await;
+    assert!(matches!(&error, ConnectError::Tls { reason, .. } if reason.contains(fragment)), "{error:?}");
 }
 
 #[tokio::test]
@@ -220,9 +211,8 @@ async fn handshake_first_is_detected_or_configured_and_its_errors_are_reported()
                 "certificate",
             )
             .await;
-            for error in refusals(&Nats { credentials: None, ..config.clone() }).await {
-                assert_refused(&error, &server.address());
-            }
+            let error = refusal(&Nats { credentials: None, ..config.clone() }).await;
+            assert_refused(&error, &server.address());
             config.handshake_first();
             assert_works(&config).await;
         }
@@ -230,18 +220,18 @@ async fn handshake_first_is_detected_or_configured_and_its_errors_are_reported()
 }
 
 #[tokio::test]
-async fn raw_connections_follow_a_server_that_changes_the_order_of_its_handshake() {
+async fn a_client_follows_a_server_that_changes_the_order_of_its_handshake() {
     let certificates = Certificates::new();
     let options = |first| NatsOptions::new().config(&certificates.server_config_with(first));
     let mut server = NatsServer::start(options("")).await;
     let mut config = Nats { tls: Some(client_tls(&certificates, false)), ..nats(&server, None) };
-    let servers = Servers::new(config.clone());
+    let client = connect(&config, "test", ConnectSettings::default()).await.unwrap();
     for first in ["handshake_first: true", ""] {
+        let connects = client.connects();
         server.configure(|_| options(first));
         server.restart().await;
-        rhio_nats::connection::raw::connect::connect(&servers, "test")
-            .await
-            .unwrap_or_else(|error| panic!("{first}: {error}"));
+        eventually!(SOON, "another connection", client.connects() > connects);
+        assert_echo(&client).await;
     }
     // An explicit setting has no fallback.
     config.handshake_first();
@@ -289,9 +279,8 @@ async fn websockets_authenticate_and_never_downgrade_tls() {
     assert_works(&at("ws", &secure, "geheim", Some(&certificates))).await;
     assert_tls_fails(&at("ws", &plain, "geheim", Some(&certificates)), "corrupt message").await;
     assert_tls_fails(&at("wss", &secure, "geheim", Some(&Certificates::new())), "certificate").await;
-    for error in refusals(&at("ws", &plain, "wrong", None)).await {
-        assert_refused(&error, &format!("127.0.0.1:{}", plain.port()));
-    }
+    let error = refusal(&at("ws", &plain, "wrong", None)).await;
+    assert_refused(&error, &format!("127.0.0.1:{}", plain.port()));
 }
 
 #[tokio::test]
@@ -310,10 +299,9 @@ async fn an_authentication_timeout_is_no_refusal() {
             });
         }
     });
-    for error in refusals(&config).await {
-        let is_late = |reason: &str| reason.to_lowercase().contains("authentication timeout");
-        assert!(matches!(&error, ConnectError::Unreachable { reason, .. } if is_late(reason)), "{error:?}");
-    }
+    let error = refusal(&config).await;
+    let is_late = |reason: &str| reason.to_lowercase().contains("authentication timeout");
+    assert!(matches!(&error, ConnectError::Unreachable { reason, .. } if is_late(reason)), "{error:?}");
 }
 
 #[tokio::test]
@@ -360,23 +348,10 @@ async fn a_client_reconnects() {
 }
 
 #[tokio::test]
-async fn the_first_connection_is_retried() {
-    let mut server = NatsServer::start(NatsOptions::new()).await;
-    server.stop().await;
-    let settings = ConnectSettings { retry_on_initial_connect: true, ..ConnectSettings::default() };
-    let client =
-        connect(&nats(&server, None), "test", settings).await.expect("the connection is retried in the background");
-    // The server is down for the first attempts.
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    server.restart().await;
-    assert_echo_soon(&client).await;
-}
-
-#[tokio::test]
 async fn a_subscription_drops_messages_only_beyond_its_capacity() {
     use futures_util::{FutureExt, StreamExt};
     let server = NatsServer::start(NatsOptions::new()).await;
-    let settings = ConnectSettings { subscription_capacity: 8, ..ConnectSettings::default() };
+    let settings = ConnectSettings { subscription_capacity: 8 };
     let client = connect(&nats(&server, None), "test", settings).await.unwrap();
     let mut slow = client.subscribe("x").await.unwrap();
     let mut end = client.subscribe("end").await.unwrap();
@@ -470,7 +445,6 @@ async fn connection_events_are_logged_once_and_without_secrets() {
     server.configure(|options| options.password("me", "geheim"));
     server.restart().await;
     assert_echo_soon(&client).await;
-    // A separate task logs this, shortly after the reconnect.
     lines.wait_for("nats_reconnected").await;
 
     let text = lines.text();
@@ -489,7 +463,7 @@ async fn connection_events_are_logged_once_and_without_secrets() {
     assert!(!text.contains("geheim"), "{text}");
 }
 
-/// async-nats logs what it sends at trace level, with secrets redacted. This test fails if that changes.
+/// The login is logged at trace level, with its secrets redacted.
 #[tokio::test]
 async fn no_level_shows_a_secret() {
     let lines = Lines::default();
