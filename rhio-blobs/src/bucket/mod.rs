@@ -586,6 +586,11 @@ pub trait Bucket: Send + Sync + fmt::Debug {
     /// Removes the metadata that the bucket stores separately for an object that no longer exists.
     async fn forget(&self, _key: &ObjectKey) {}
 
+    /// Deletes the object that an interrupted test of conditional requests has left directly below the prefix.
+    async fn remove_leftover_probe(&self) -> Result<(), BucketError> {
+        Ok(())
+    }
+
     /// An opaque value that changes when the bucket is re-created or its volume is replaced. `None` if the storage has none.
     async fn generation(&self) -> Option<String> {
         None

@@ -2,6 +2,7 @@
 //!
 //! An object's origin metadata distinguishes the copies that rhio has written from the objects of local applications.
 
+pub(crate) mod leftovers;
 pub mod probe;
 pub(crate) mod side_files;
 pub mod tags;

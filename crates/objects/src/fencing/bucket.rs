@@ -135,6 +135,10 @@ impl Bucket for FencedBucket {
         self.inner.obstructs(key).await
     }
 
+    async fn remove_leftover_probe(&self) -> Result<(), BucketError> {
+        self.inner.remove_leftover_probe().await
+    }
+
     async fn generation(&self) -> Option<String> {
         self.inner.generation().await
     }

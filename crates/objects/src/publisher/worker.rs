@@ -18,6 +18,7 @@ use tracing::info;
 
 use super::catalog_writer::{CatalogWriter, PublishError};
 use super::scanner::Scanner;
+use crate::bucket::leftovers;
 use crate::context::Context;
 use crate::index::EntryIndex;
 use crate::publication::{BucketPublication, Request};
@@ -29,7 +30,9 @@ const FULL_DISK_PAUSE: Duration = Duration::from_millis(250);
 
 pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>, requests: mpsc::Receiver<Request>) -> BoxedTask {
     let index = cx.store.indexes().entry(publication.status.id()).with_status(&publication.status);
-    Box::pin(supervisor::run(BucketPublisher {
+    let bucket = Arc::clone(&publication.bucket);
+    let has_moves = publication.filter.has_moves;
+    let publisher = BucketPublisher {
         cx,
         publication,
         index,
@@ -38,7 +41,14 @@ pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>, requests: mpsc
         needs_new_epoch: false,
         is_key_shared: false,
         conflicts: WriteConflicts::default(),
-    }))
+    };
+    let publishing: BoxedTask = Box::pin(supervisor::run(publisher));
+    Box::pin(async move {
+        tokio::select! {
+            () = publishing => {}
+            never = leftovers::run(&*bucket, || Some(())), if has_moves => match never {},
+        }
+    })
 }
 
 /// A catalog in memory, with its scan.

@@ -38,6 +38,7 @@ use super::sampler::Sampler;
 use super::scheduler::abort_obsolete_uploads;
 use super::session::Session;
 use super::{creation, lost_pins, mirror, missing, replicas, suspect_lookup};
+use crate::bucket::leftovers;
 use crate::context::Context;
 use crate::fencing::suspects::JournalVersion;
 use crate::subscription::BucketSubscription;
@@ -314,6 +315,7 @@ impl LogConsumer for BucketSubscriber<'_> {
             error = fence(&self.destination, opened) => Err(error),
             never = replicas::run(cx, subscription, provider) => match never {},
             never = rechecking => match never {},
+            never = leftovers::run(&*subscription.bucket, || subscription.control.permit()) => match never {},
             error = deleted(cx, subscription, generation) => Err(error.into()),
             () = self.sampler.wiped() => Err(SubscribeError::Wiped),
         };

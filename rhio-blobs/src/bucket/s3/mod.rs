@@ -308,6 +308,11 @@ impl Bucket for S3Bucket {
         Ok(matches!(enforcement, Enforcement::Header | Enforcement::Versions))
     }
 
+    async fn remove_leftover_probe(&self) -> Result<(), BucketError> {
+        let Some(guard) = &self.guard else { return Ok(()) };
+        guard.remove_leftover(&self.uploader()).boxed().await
+    }
+
     /// Fails if the server would store the object under another key, such as `a//b` under `a/b`.
     async fn check_key(&self, key: &ObjectKey, size: u64) -> Result<(), BucketError> {
         self.prober().reject_normalized(key, size).await

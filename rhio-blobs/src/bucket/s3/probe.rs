@@ -149,9 +149,7 @@ pub(super) async fn in_allowed_folder<F>(
 where
     F: Future<Output = Result<bool, BucketError>>,
 {
-    // Only a whole path segment is recognized as a probe. The prefix itself may be no folder: it can be an object's key, or
-    // end in a `.` segment.
-    let root = if prefix.is_empty() || prefix.ends_with('/') { prefix.to_owned() } else { format!("{prefix}_/") };
+    let root = root_folder(prefix);
     let mut result = probe(root.clone()).await;
     for folder in folders(key).filter(|folder| folder.starts_with(prefix) && *folder != root) {
         if !result.as_ref().is_err_and(is_permission_denied) {
@@ -160,6 +158,13 @@ where
         result = probe(folder).await;
     }
     result
+}
+
+/// The folder for probes directly below a prefix.
+pub(super) fn root_folder(prefix: &str) -> String {
+    // Only a whole path segment is recognized as a probe. The prefix itself may be no folder: it can be an object's key, or
+    // end in a `.` segment.
+    if prefix.is_empty() || prefix.ends_with('/') { prefix.to_owned() } else { format!("{prefix}_/") }
 }
 
 /// A key's parent folders, from the top.

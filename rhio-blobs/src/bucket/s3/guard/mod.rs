@@ -16,7 +16,7 @@ use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use rhio_core::object::ObjectKey;
 
-use super::probe::in_allowed_folder;
+use super::probe::{in_allowed_folder, root_folder};
 use super::protocol::PROBE_PREFIX;
 use super::protocol::error::is_permission_denied;
 use super::protocol::headers::is_derived_version;
@@ -88,6 +88,21 @@ impl ConditionGuard {
         Self { exclusive, findings: Mutex::default() }
     }
 
+    /// Removes what an interrupted probe has left. Without that, it sends one HEAD.
+    pub(super) async fn remove_leftover(&self, uploader: &Uploader<'_>) -> Result<(), BucketError> {
+        let probe = Probe::new(uploader, &root_folder(&uploader.client.prefix))?;
+        if !probe.has_object().await? {
+            return Ok(());
+        }
+        let findings = self.findings_of(&uploader.client.name);
+        let _no_probe_runs = findings.lock().await;
+        probe.remove_leftover().await
+    }
+
+    fn findings_of(&self, bucket: &str) -> Arc<tokio::sync::Mutex<Findings>> {
+        Arc::clone(self.findings.lock().entry(bucket.to_owned()).or_default())
+    }
+
     /// What enforces the condition of this request. Fails with [`BucketError::Unconditional`] if it must not be sent.
     pub(super) async fn enforcement(
         &self,
@@ -108,7 +123,7 @@ impl ConditionGuard {
         if exclusivity == Exclusivity::Stated && (kind != WriteKind::Put || header.is_none()) {
             return Ok(Enforcement::BestEffort);
         }
-        let findings = Arc::clone(self.findings.lock().entry(bucket.clone()).or_default());
+        let findings = self.findings_of(bucket);
         let mut findings = findings.lock().await;
         let protection = match header {
             Some(header) if exclusivity == Exclusivity::Stated => {

@@ -1,7 +1,7 @@
 //! Tests with an empty object of rhio's own whether a server enforces a condition, and whether its version ids can
 //! take the condition's place.
 //!
-//! The object has a fixed key, so that the next probe removes what a crash has left. Listings and notifications ignore it.
+//! The object has a fixed key, so that what a crash has left can be found. Listings and notifications ignore it.
 
 use reqwest::{Method, StatusCode};
 use rhio_core::object::ObjectKey;
@@ -150,7 +150,7 @@ impl<'a> Probe<'a> {
                     client.send_for_result(conditional(self.uploader.completion(&upload, &[part.what]))).await
                 };
                 let result = Box::pin(result).await;
-                self.abort_uploads(upload).await;
+                self.abort_uploads(Some(upload)).await;
                 result?.map(drop)
             }
             WriteKind::Delete => {
@@ -167,11 +167,21 @@ impl<'a> Probe<'a> {
         result.map_or_else(classify, |()| Ok(Outcome::Unsupported))
     }
 
+    pub(super) async fn has_object(&self) -> Result<bool, BucketError> {
+        Ok(Reader::new(self.client()).head_response(&self.key).await?.is_some())
+    }
+
+    /// The object goes last, because it shows that something is left.
+    pub(super) async fn remove_leftover(&self) -> Result<(), BucketError> {
+        self.abort_uploads(None).await;
+        self.remove().await.map(drop)
+    }
+
     /// Also aborts those that a crash has left.
-    async fn abort_uploads(&self, own: Upload) {
+    async fn abort_uploads(&self, own: Option<Upload>) {
         let listed = self.uploader.list_uploads(&self.key).await.unwrap_or_default();
-        let others = listed.into_iter().map(|listed| listed.upload).filter(|upload| *upload != own);
-        for upload in others.collect::<Vec<_>>().iter().chain([&own]) {
+        let others = listed.into_iter().map(|listed| listed.upload).filter(|upload| Some(upload) != own.as_ref());
+        for upload in others.collect::<Vec<_>>().iter().chain(&own) {
             if let Err(error) = self.uploader.abort(upload).await {
                 debug!(bucket = self.client().name, key = %self.key, %error, "failed to abort a probe's upload");
             }

@@ -1,5 +1,6 @@
 //! On a server without conditional PUT or DELETE, an application's concurrent write survives.
 
+mod leftovers;
 mod standby;
 
 use std::sync::Arc;
