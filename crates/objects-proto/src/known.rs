@@ -78,8 +78,15 @@ impl ObjectVersion {
     pub(super) fn is_older_than(&self, other: &Self) -> bool {
         match self.file_mtime().zip(other.file_mtime()) {
             Some((mtime, other_mtime)) => mtime < other_mtime,
+            // A HEAD has whole seconds, where a listing may have more.
+            None if self.modified.is_multiple_of(1000) => self.modified / 1000 < other.modified / 1000,
             None => self.modified < other.modified,
         }
+    }
+
+    /// The time that a backup keeps, in the unit of its storage.
+    pub(super) fn written(&self) -> u64 {
+        self.file_mtime().unwrap_or(self.modified)
     }
 
     /// In nanoseconds. A file's ETag is its size, mtime, inode and ctime.

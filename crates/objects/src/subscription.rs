@@ -79,6 +79,8 @@ pub struct BucketSubscription {
     pub deletes: Deletes,
     /// A mass overwrite waits for confirmation (`overwrites: hold`).
     guards_overwrites: bool,
+    /// So do the changes of a source that has gone back in time, however few.
+    guards_rollbacks: bool,
     pub mirror: Option<MirrorState>,
     /// A change restarts the worker, which then retries the objects that wait for it.
     pub exclusive: bool,
@@ -171,6 +173,7 @@ impl BucketSubscription {
             pins: Pins::new(status.state_key()),
             deletes: entry.deletes,
             guards_overwrites: entry.holds_overwrites(),
+            guards_rollbacks: entry.holds_rollbacks(),
             mirror: entry.mirror.then(MirrorState::default),
             exclusive: entry.exclusive,
             requires_valid: entry.requires_valid,
@@ -208,6 +211,7 @@ impl BucketSubscription {
             && self.delta == entry.delta
             && self.deletes == entry.deletes
             && self.guards_overwrites == entry.holds_overwrites()
+            && self.guards_rollbacks == entry.holds_rollbacks()
             && self.exclusive == entry.exclusive
             && self.requires_valid == entry.requires_valid
             && self.commit_markers == entry.commit_markers
@@ -220,6 +224,7 @@ impl BucketSubscription {
             .with_markers(commit_markers(self.commit_markers.as_ref()))
             .with_screening(self.requires_valid)
             .with_overwrite_guard(self.guards_overwrites)
+            .with_rollback_guard(self.guards_rollbacks)
             .with_selector(Arc::new(self.selection()))
     }
 

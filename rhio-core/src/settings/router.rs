@@ -295,6 +295,13 @@ impl SubscribeBucket {
         self.hold_overwrites.unwrap_or(self.mirror || self.backup_prefix.is_some())
     }
 
+    /// Whether each change waits for confirmation once the source has gone back in time, because nothing else would
+    /// keep the copies that it destroys.
+    pub fn holds_rollbacks(&self) -> bool {
+        let destroys_copies = self.backup_prefix.is_none() && (self.mirror || self.deletes == Deletes::Follow);
+        destroys_copies && self.hold_overwrites != Some(false)
+    }
+
     /// Whether it moves the old parts aside when a job overwrites its folder.
     pub fn sets_replaced_parts_aside(&self) -> bool {
         self.deletes == Deletes::Keep && self.commit_markers.as_ref().is_none_or(|patterns| !patterns.is_empty())

@@ -92,6 +92,7 @@ mod refusals;
 mod renames;
 mod replaced_parts;
 mod resync;
+mod rollbacks;
 mod saved;
 mod scheduling;
 mod screening;
@@ -125,6 +126,7 @@ pub struct TransferPlan {
     screening: Screening,
     delete_guard: DeleteGuard,
     overwrite_guard: OverwriteGuard,
+    holds_rollbacks: bool,
 
     // Which changes wait for others.
     order: MarkerOrder,
@@ -163,6 +165,7 @@ impl TransferPlan {
             screening: Screening::new(&index),
             delete_guard: DeleteGuard::new(&index),
             overwrite_guard: OverwriteGuard::new(&index),
+            holds_rollbacks: false,
             order: MarkerOrder::new(&index, CommitMarkers::default()),
             commits: Commits::new(&index, CommitMarkers::default()),
             withdrawals: Withdrawals::new(&index, CommitMarkers::default()),
@@ -178,6 +181,7 @@ impl TransferPlan {
             .with_markers(self.order.markers().clone())
             .with_screening(self.screening.is_on())
             .with_overwrite_guard(self.overwrite_guard.is_on())
+            .with_rollback_guard(self.holds_rollbacks)
     }
 
     /// Wants only the keys that start with `prefix`. Entries about other keys are settled on receipt.
@@ -214,6 +218,14 @@ impl TransferPlan {
     #[must_use]
     pub fn with_overwrite_guard(mut self, is_on: bool) -> Self {
         self.overwrite_guard.set_on(is_on);
+        self
+    }
+
+    /// Holds overwrites and deletes of any number, once the source has gone back in time. To be called before anything
+    /// is received.
+    #[must_use]
+    pub fn with_rollback_guard(mut self, is_on: bool) -> Self {
+        self.holds_rollbacks = is_on;
         self
     }
 

@@ -197,7 +197,7 @@ impl<'a> Scheduler<'a> {
             let is_old_part =
                 |folder: &str, part: &ObjectKey| part.as_str().starts_with(folder) && !plan.may_list(part);
             if completes.is_some_and(|folder| self.in_flight.keys().any(|part| is_old_part(folder, part)))
-                || plan.awaits_marker(key)
+                || plan.awaits_snapshot(key)
             {
                 plan.postpone(key, entry, now_millis());
                 continue;

@@ -2,6 +2,8 @@
 //!
 //! The old marker leaves before the first new object is stored, and the old parts before the new marker is. Both go to the
 //! [folder of replaced parts](aside::replaced_folder). The parts are found by a listing, so nothing has to be remembered.
+//!
+//! With `deletes: follow`, it only deletes an old marker for which a new epoch has no delete.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,7 +36,7 @@ const MAX_ADDITIONS: usize = 1000;
 /// withdrawn.
 pub type Additions = Arc<Mutex<HashMap<ObjectKey, u64>>>;
 
-/// What has to leave before an object is stored. Keys are the author's.
+/// What has to leave before an object is stored or deleted. Keys are the author's.
 #[derive(Default)]
 pub struct TableChanges {
     pub withdrawn: Vec<WithdrawnMarker>,
@@ -71,6 +73,10 @@ impl TableChanges {
             let Some(stored) = destination.bucket().head(&marker).await? else { continue };
             let mut additions = self.additions.lock().await;
             if additions.get(key).is_some_and(|entry| Some(*entry) == *successor) {
+                continue;
+            }
+            if destination.subscription.follows_deletes() {
+                delete::delete(destination, &marker, DeleteReason::Author, &Expendable::Any, stop).await?;
                 continue;
             }
             let refusal = match withdraw(destination, &marker, stop).await {

@@ -124,6 +124,11 @@ impl CatalogState {
         self.snapshot_end.is_some_and(|end| end.deletes == 0)
     }
 
+    /// Whether this entry belongs to the snapshot of an epoch that follows another.
+    pub fn is_in_later_snapshot(&self, entry: u64) -> bool {
+        self.epoch > 0 && self.snapshot_end.is_none_or(|end| entry <= end.entry)
+    }
+
     /// Whether every key of an older epoch is repeated or omitted.
     pub fn covers_older_keys(&self) -> bool {
         self.is_complete() && self.hidden.is_empty()

@@ -4,6 +4,7 @@ use rhio_core::id::BlobHash;
 
 use super::TransferPlan;
 use super::object::{Certainty, Change, ChangeKind};
+use super::rollbacks::Rollbacks;
 use crate::ObjectVersion;
 
 /// The slots that one step of a pass reads.
@@ -31,6 +32,9 @@ impl TransferPlan {
         self.screening.add(slot, &mut change);
         if change.version().is_some_and(|wanted| self.is_overwrite(slot, wanted)) {
             self.count_overwrite(slot, self.now);
+            if change.version().is_some_and(|wanted| self.is_reverted(slot, wanted)) {
+                self.overwrite_guard.add_rollback(slot);
+            }
         }
         self.withdrawals.add(&self.objects, slot, &change);
         self.delete_guard.add(&change);
@@ -97,6 +101,15 @@ impl TransferPlan {
 
     pub(super) fn is_overwrite(&self, slot: usize, wanted: &ObjectVersion) -> bool {
         self.objects.object(slot).is_some_and(|object| self.overwrite_guard.is_overwrite(object, wanted))
+    }
+
+    /// `None` if rollbacks are not held.
+    pub(super) fn rollbacks(&self) -> Option<Rollbacks<'_>> {
+        self.holds_rollbacks.then_some(Rollbacks { objects: &self.objects, kept: &self.kept })
+    }
+
+    fn is_reverted(&self, slot: usize, wanted: &ObjectVersion) -> bool {
+        self.rollbacks().zip(self.objects.key(slot)).is_some_and(|(signs, key)| signs.is_reverted(key, wanted))
     }
 
     pub(super) fn count_overwrite(&mut self, slot: usize, now_ms: u64) {

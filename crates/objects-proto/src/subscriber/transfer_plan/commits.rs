@@ -113,7 +113,7 @@ impl Commits {
         if self.markers.is_completion(key.as_str()) || is_full() || objects.is_nested(key) {
             return None;
         }
-        let limit = self.completion_after(objects, key, delete.position).unwrap_or(u64::MAX);
+        let limit = self.waiting_completion(objects, key, delete).unwrap_or(u64::MAX);
         markers::folders(key.as_str()).map(folder_id).find_map(|table| {
             let end = self.horizons.get(&table).map_or(delete.entry, |horizon| delete.entry.max(*horizon));
             let earlier = self.pending.range((table, (0, 0))..(table, (end, 0))).rev();
@@ -122,13 +122,13 @@ impl Commits {
         })
     }
 
-    /// The position of the first `_SUCCESS` that waits for a delete at `position`. Commits after it may wait for it.
-    fn completion_after(&self, objects: &Objects, key: &ObjectKey, position: u64) -> Option<u64> {
+    /// The position of the first `_SUCCESS` that waits for a delete. Commits after it may wait for it.
+    fn waiting_completion(&self, objects: &Objects, key: &ObjectKey, delete: &Change) -> Option<u64> {
         markers::folders(key.as_str())
             .filter_map(|folder| ObjectKey::new(format!("{folder}{COMPLETION}")).ok())
             .filter(|marker| self.markers.contains(marker.as_str()))
             .filter_map(|marker| objects.change_of(&marker))
-            .filter(|change| change.is_put() && change.position > position)
+            .filter(|change| change.is_put() && (change.position > delete.position || delete.implied))
             .map(|change| change.position)
             .min()
     }

@@ -13,6 +13,8 @@ use super::object::Change;
 use crate::index::{Index, Set};
 
 const WINDOW_SECONDS: u64 = 60;
+/// A sign of a [rollback](super::rollbacks) counts as this many applied deletes, which is a mass delete in any bucket.
+const ROLLBACK_WEIGHT: usize = usize::MAX >> 12;
 
 /// A mass delete that awaits confirmation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,13 +111,28 @@ impl DeleteGuard {
 
     /// Receives a delete that needs a task.
     pub fn receive(&mut self, stored: usize, is_replaying: bool, now_ms: u64) {
+        self.slide_unless_held(stored, is_replaying);
+        self.recent.follows_pending = true;
+        self.burst = Some(Burst::following(self.burst, now_ms));
+    }
+
+    /// Holds the pending deletes, and those of the next minute.
+    pub fn receive_rollback(&mut self, stored: usize, is_replaying: bool) {
+        self.slide_unless_held(stored, is_replaying);
+        self.recent.by_second.insert(self.recent.window_end, ROLLBACK_WEIGHT);
+    }
+
+    /// Whether a hold is due to a rollback.
+    pub fn holds_rollback(&self, stored: usize) -> bool {
+        self.recent.count() >= ROLLBACK_WEIGHT && self.held(stored).is_some()
+    }
+
+    fn slide_unless_held(&mut self, stored: usize, is_replaying: bool) {
         // A replay knows the number of stored objects only at its end.
         let may_be_held = if is_replaying { self.recent.follows_pending } else { self.held(stored).is_some() };
         if !may_be_held && !self.recent.inherits_hold {
             self.recent.slide();
         }
-        self.recent.follows_pending = true;
-        self.burst = Some(Burst::following(self.burst, now_ms));
     }
 
     pub fn add(&mut self, change: &Change) {

@@ -1,9 +1,11 @@
 //! Remembers objects that the author has deleted and the destination keeps. They can be the source of a local copy.
+//! Of an object that it does not keep, it can remember which version was deleted.
 
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 use serde::{Deserialize, Serialize};
 
+use crate::ObjectVersion;
 use crate::index::{Index, ObjectTable, Row, TableState, hash_prefix, repr, tables};
 
 /// The most kept objects that are remembered. Beyond that, each replaces an arbitrary one.
@@ -58,6 +60,22 @@ impl KeptObjects {
         self.keep(key, &BlobHash::from_bytes(blake3::derive_key("rhio kept marker", key.as_str().as_bytes())));
     }
 
+    /// Remembers a version that leaves the destination. It is no source of a copy.
+    pub fn record_delete(&mut self, key: &ObjectKey, version: &ObjectVersion) {
+        self.keep(key, &write_id(key, version));
+    }
+
+    pub fn was_deleted(&self, key: &ObjectKey, version: &ObjectVersion) -> bool {
+        !self.is_empty() && self.content(key).is_some_and(|id| id == write_id(key, version))
+    }
+
+    /// The version has returned. Each later epoch repeats it.
+    pub fn forget_delete(&mut self, key: &ObjectKey, version: &ObjectVersion) {
+        if self.was_deleted(key, version) {
+            self.forget(self.rows.slot(key));
+        }
+    }
+
     /// The content that was last kept under this key, if that is still remembered.
     pub fn content(&self, key: &ObjectKey) -> Option<BlobHash> {
         Some(self.rows.view(key)?.value.0)
@@ -74,6 +92,15 @@ impl KeptObjects {
             self.rows.index(slot, Some(hash), None);
         }
     }
+}
+
+/// Identifies one write of a key, also after a restore from a backup.
+fn write_id(key: &ObjectKey, version: &ObjectVersion) -> BlobHash {
+    let mut hasher = blake3::Hasher::new_derive_key("rhio deleted version");
+    hasher.update(version.hash().as_bytes());
+    hasher.update(&version.written().to_le_bytes());
+    hasher.update(key.as_str().as_bytes());
+    BlobHash::from_bytes(hasher.finalize().into())
 }
 
 #[cfg(test)]

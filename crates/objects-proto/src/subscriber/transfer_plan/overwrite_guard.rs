@@ -2,6 +2,7 @@
 //!
 //! An overwrite is a put that gives a stored copy other content. A key counts once, however often it is rewritten. While
 //! the guard is off, only a put of an older version counts, as from a source that was restored from a backup.
+//! One overwrite that is a sign of a [rollback](super::rollbacks) is enough for a hold.
 
 use std::collections::BTreeMap;
 
@@ -31,6 +32,8 @@ pub struct OverwriteGuard {
     pending: Set<usize>,
     /// Those of them that have left their queue.
     parked: Set<usize>,
+    /// Those of them that are signs of a rollback.
+    reverted: Set<usize>,
     /// The applied ones that still count, each with the author's time in seconds.
     recent: BTreeMap<usize, u64>,
     window_end: u64,
@@ -45,6 +48,7 @@ impl OverwriteGuard {
             is_on: false,
             pending: Set::scratch(index),
             parked: Set::scratch(index),
+            reverted: Set::scratch(index),
             recent: BTreeMap::new(),
             window_end: 0,
             burst: None,
@@ -64,6 +68,7 @@ impl OverwriteGuard {
     pub fn apply(&mut self, slot: usize) {
         if self.has(slot) {
             self.pending.remove(&slot);
+            self.reverted.remove(&slot);
             self.recent.insert(slot, self.window_end);
         }
     }
@@ -73,7 +78,17 @@ impl OverwriteGuard {
         if self.has(slot) {
             self.pending.remove(&slot);
             self.parked.remove(&slot);
+            self.reverted.remove(&slot);
         }
+    }
+
+    /// The slot's overwrite, which is counted, is a sign of a rollback.
+    pub fn add_rollback(&mut self, slot: usize) {
+        self.reverted.insert(slot);
+    }
+
+    pub fn holds_rollback(&self) -> bool {
+        !self.reverted.is_empty()
     }
 
     /// A saved plan had the slot's change out of its queue.
@@ -93,7 +108,7 @@ impl OverwriteGuard {
     pub fn held(&self, stored: usize) -> Option<HeldOverwrites> {
         let held = HeldOverwrites { count: self.pending.len(), of: stored.max(self.pending.len()) };
         let is_mass = self.inherited > MASS_DELETE_THRESHOLD || is_mass_delete(held.count + self.recent.len(), held.of);
-        (held.count > 0 && is_mass).then_some(held)
+        (held.count > 0 && (is_mass || self.holds_rollback())).then_some(held)
     }
 
     pub fn is_overwrite(&self, object: &Object, wanted: &ObjectVersion) -> bool {
@@ -146,6 +161,7 @@ impl OverwriteGuard {
         self.recent.clear();
         while let Some(slot) = self.pending.pop_first() {
             objects.trim();
+            self.reverted.remove(&slot);
             if let Some(change) = objects.change_mut(slot) {
                 change.confirmed = true;
             }

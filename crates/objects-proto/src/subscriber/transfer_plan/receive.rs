@@ -7,6 +7,7 @@ use rhio_core::object::ObjectKey;
 
 use super::backlog::Backlog;
 use super::object::{Certainty, Change, ChangeKind};
+use super::rollbacks::Rollbacks;
 use super::{TransferPlan, only_copies};
 use crate::index::KeyCursor;
 use crate::{ObjectVersion, moves};
@@ -82,6 +83,12 @@ impl TransferPlan {
             return self.confirm_delete(slot);
         }
         let wanted = ObjectVersion::new(put);
+        let shows_rollback =
+            |signs: Rollbacks<'_>| signs.is_reverted(&put.key, &wanted) || signs.has_returned(&put.key, &wanted);
+        if self.rollbacks().is_some_and(shows_rollback) {
+            self.delete_guard.receive_rollback(self.stored_objects(), self.catalog.is_replaying());
+            self.kept.forget_delete(&put.key, &wanted);
+        }
         let (slot, change) = self.replace_change(&put.key, index, ChangeKind::Put(wanted.clone()));
         let is_marker = self.is_marker(&put.key);
         let Some(object) = self.objects.enter_put(slot, self.catalog.epoch(), index) else { return };
@@ -174,12 +181,27 @@ impl TransferPlan {
             self.objects.assume_copy(slot, key);
         }
         let Some(slot) = self.objects.slot(key) else { return self.catalog.settle(index) };
+        self.record_delete(slot);
         let was_settled = self.catalog.was_settled(index);
         let superseded = self.supersede(slot);
         let mut change = Change::new(index, ChangeKind::Delete);
         change.confirmed = superseded.is_some_and(|old| !old.is_put() && old.confirmed);
         if !self.delete(slot, change, was_settled) {
             self.catalog.settle(index);
+        }
+    }
+
+    /// Remembers the deleted version, whose return would show a rollback. Moved objects and withdrawn markers return for
+    /// other reasons.
+    fn record_delete(&mut self, slot: usize) {
+        if self.holds_rollbacks
+            && !self.selection.keeps_deleted()
+            && !self.catalog.has_moves()
+            && let Some((key, object)) = self.objects.get(slot)
+            && !self.order.markers().is_completion(key.as_str())
+            && let Some(stored) = object.counted()
+        {
+            self.kept.record_delete(key, stored);
         }
     }
 

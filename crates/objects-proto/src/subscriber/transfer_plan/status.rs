@@ -124,6 +124,11 @@ impl TransferPlan {
         self.overwrite_guard.held(self.stored_objects())
     }
 
+    /// Whether changes are held because the source has gone back in time.
+    pub fn holds_rollback(&self) -> bool {
+        self.overwrite_guard.holds_rollback() || self.delete_guard.holds_rollback(self.stored_objects())
+    }
+
     pub fn screened(&self) -> AdmissionCounts {
         self.screening.counts()
     }
@@ -220,29 +225,25 @@ impl TransferPlan {
         (stored.hash() != put.hash && ObjectVersion::new(put).is_older_than(&stored)).then(|| stored.hash())
     }
 
-    fn replaced_parts(&self) -> Option<ReplacedParts<'_>> {
+    fn replaced_parts(&self) -> ReplacedParts<'_> {
         let Self { objects, catalog, kept, .. } = self;
-        self.selection.keeps_deleted().then_some(ReplacedParts {
-            objects,
-            catalog,
-            kept,
-            markers: self.order.markers(),
-        })
+        let keeps_deleted = self.selection.keeps_deleted();
+        ReplacedParts { keeps_deleted, objects, catalog, kept, markers: self.order.markers() }
     }
 
     /// The folder that this key completes, if that folder can have copies which the author has deleted.
     pub fn completed_folder<'a>(&self, key: &'a ObjectKey) -> Option<&'a str> {
-        self.replaced_parts()?.completed_folder(key)
+        self.replaced_parts().completed_folder(key).filter(|_| self.selection.keeps_deleted())
     }
 
-    /// Whether a put has to wait for a new epoch to list a stored marker above it.
-    pub fn awaits_marker(&self, key: &ObjectKey) -> bool {
-        self.replaced_parts().is_some_and(|parts| parts.awaits_marker(key))
+    /// Whether a change has to wait for a new epoch's snapshot, so that no `_SUCCESS` stands over the parts of two runs.
+    pub fn awaits_snapshot(&self, key: &ObjectKey) -> bool {
+        self.replaced_parts().awaits_snapshot(key)
     }
 
-    /// The markers above a pending put that the author has deleted, or has written again after that put.
+    /// The markers above a pending change that the author has deleted, or has written again after that change.
     pub fn withdrawn_markers(&self, key: &ObjectKey) -> Vec<WithdrawnMarker> {
-        self.replaced_parts().map_or_default(|parts| parts.withdrawn_markers(key))
+        self.replaced_parts().withdrawn_markers(key)
     }
 }
 

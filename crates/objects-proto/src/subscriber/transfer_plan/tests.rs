@@ -14,6 +14,7 @@ mod pipelines;
 mod refused;
 mod renames;
 mod restart;
+mod rollbacks;
 mod screening;
 
 const QUIET: u64 = DELETE_DEBOUNCE_MS;

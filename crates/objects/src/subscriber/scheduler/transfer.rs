@@ -267,6 +267,7 @@ impl Transfer {
             let confirming = Box::pin(omitted::confirm(&destination.cx, &destination.subscription, key, epoch));
             self.stop.run_until_cancelled(confirming).await.ok_or(TransferError::Superseded)??;
         }
+        Box::pin(self.tables.withdraw_markers(destination, &self.stop)).await?;
         delete::follow(destination, &local, hash, self.omitted_since.is_some(), &self.expendable, &self.stop).await
     }
 

@@ -21,9 +21,13 @@ pub fn describe(subscription: &BucketSubscription, plan: &TransferPlan) -> Optio
             (ErrorCode::DeletesHeld, "deleted and overwrote", changes)
         }
     };
+    let cause = if plan.holds_rollback() {
+        "the author has published old versions again, as after a restore from a backup".to_owned()
+    } else {
+        format!("the author {verb} over a fifth of its objects in a short time")
+    };
     let message = format!(
-        "the author {verb} over a fifth of its objects in a short time; {changes} are on hold until you confirm them \
-         with: rhio confirm-deletes {}",
+        "{cause}; {changes} are on hold until you confirm them with: rhio confirm-deletes {}",
         shell::operand(subscription.destination())
     );
     Some(Diagnostic::new(code, message))

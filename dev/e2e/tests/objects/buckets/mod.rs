@@ -34,6 +34,7 @@ mod replaced_parts;
 mod replication;
 mod restore;
 mod retry;
+mod rollbacks;
 mod second_process;
 mod semantics;
 mod servers;

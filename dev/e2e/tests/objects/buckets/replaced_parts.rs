@@ -1,4 +1,4 @@
-//! With `deletes: keep`, no `_SUCCESS` stands over the parts of two runs of a job.
+//! No `_SUCCESS` stands over the parts of two runs of a job.
 
 use common::buckets::{self, Heard, Kind, delete, get, pair_of, put, wait_until_gone};
 use common::s3_proxy::{Fate, S3Proxy};
@@ -174,7 +174,11 @@ async fn a_job_on_minio_may_add_parts_but_overwrite_none() {
 
 #[tokio::test]
 async fn no_part_arrives_below_the_old_marker_during_a_new_epoch() {
-    let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, None).await;
+    tokio::join!(replace_folder_during_a_new_epoch("keep"), replace_folder_during_a_new_epoch("follow"));
+}
+
+async fn replace_folder_during_a_new_epoch(deletes: &str) {
+    let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, Some(deletes)).await;
     let source = S3Proxy::of(&mut a).await;
     let events = Heard::at(&b).await;
     overwrite(&a, &[], &["j/old"]).await;
@@ -198,6 +202,30 @@ async fn no_part_arrives_below_the_old_marker_during_a_new_epoch() {
     delete(&b, "inbox", "j/new-1").await;
     eventually!(SOON, "the new marker", marker_arrivals(&events) == 2);
     assert_eq!(folder(&b, "j/").await, [SUCCESS, "j/new-0", "j/new-1"]);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_new_marker_waits_for_the_deletes_that_end_a_new_epochs_scan() {
+    let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, Some("follow")).await;
+    let source = S3Proxy::of(&mut a).await;
+    let events = Heard::at(&b).await;
+    overwrite(&a, &[], &["j/old"]).await;
+    start(&mut a, &mut b).await;
+    events.wait_for(SUCCESS).await;
+
+    a.rhio.terminate().await;
+    delete_stream(&a, "RHIO").await;
+    overwrite(&a, &["j/old"], &["j/new", "slow"]).await;
+    source.set(|asked| if asked.path.ends_with("/slow") { Fate::Hold } else { Fate::Pass });
+    a.start().await;
+    events.wait_for("j/new").await;
+    commit_other_table(&a, &b, "other").await;
+    assert_eq!(folder(&b, "j/").await, ["j/new", "j/old"]);
+
+    source.heal();
+    eventually!(SOON, "the new marker", marker_arrivals(&events) == 2);
+    assert_eq!(folder(&b, "j/").await, [SUCCESS, "j/new"]);
     finish(a, b).await;
 }
 

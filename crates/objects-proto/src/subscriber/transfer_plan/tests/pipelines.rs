@@ -301,3 +301,19 @@ proptest! {
         run(steps);
     }
 }
+
+#[test]
+fn an_omitted_part_waits_for_no_commit_behind_the_marker_that_waits_for_it() {
+    let mut plan = ordered();
+    receive(&mut plan, &[put("t/old", 1), put("t/_SUCCESS", 2)]);
+    work(&mut plan, 0);
+    let mut plan = TransferPlan::next_epoch(plan);
+    receive(&mut plan, &[put("t/_SUCCESS", 3), put("t/_delta_log/1.json", 4), CatalogEntry::Complete]);
+    let marker = key("t/_SUCCESS");
+    assert_eq!(next_put(&mut plan, 0), (marker.to_string(), 0, 3));
+    assert!(plan.awaits_snapshot(&marker));
+    plan.postpone(&marker, 0, 0);
+    assert_eq!(plan.withdrawn_markers(&key("t/old")), [WithdrawnMarker { key: marker.clone(), successor: Some(0) }]);
+    assert_eq!(names(&work(&mut plan, QUIET)), ["t/old"]);
+    assert!(!plan.awaits_snapshot(&marker));
+}

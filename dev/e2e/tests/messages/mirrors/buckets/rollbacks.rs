@@ -320,6 +320,30 @@ async fn without_the_other_site_a_rollback_waits_for_the_operator() {
 }
 
 #[tokio::test]
+async fn a_rollback_that_no_stamp_shows_is_held_at_the_other_site() {
+    let (mut a, mut b, mut model) = equals().await;
+    b.rhio.allow_events(["deletes-held", "overwrites-held"]);
+    a.rhio.terminate().await;
+    let backup = Backup::take(a.folder());
+    a.start().await;
+    model.put(&a, "a0", "later on").await;
+    model.put(&a, "a-new", "new").await;
+    model.reaches(&b).await;
+
+    // As in a bucket that has refused the stamp since the backup, that is current afterwards.
+    a.rhio.terminate().await;
+    let stamp = keys(&a, FILES).await.into_iter().find(|key| key.contains("-stamp-")).unwrap();
+    let current = get(&a, FILES, &stamp).await.unwrap();
+    delete(&a, FILES, "a-new").await;
+    copy_files("-a", &backup.copy.path().join(FILES), &a.folder().join(FILES));
+    put(&a, FILES, &stamp, current).await;
+    a.start().await;
+    has_problem(&b, "a restore from a backup; the deletes of 1 and the new versions of 1").await;
+    assert_eq!(model.compare(&b).await, Ok(()));
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn an_application_that_deletes_the_stamp_causes_no_refill() {
     let (a, b, mut model) = equals().await;
     for key in keys(&a, FILES).await.iter().filter(|key| key.starts_with(".rhio")) {
