@@ -82,6 +82,20 @@ impl Race {
         put(site, bucket, key, OWN).await;
         self.is_holding.store(false, Ordering::SeqCst);
     }
+
+    /// Like `overtake` for the key `raced`, where rhio is to wait instead of sending that request.
+    async fn assert_write_survives(&self, site: &Cluster, bucket: &str, cause: impl Future<Output = ()>) {
+        let is_waiting = async || site.rhio.get("/api/v1/status").await.body.contains(CODE);
+        let object = async || get(site, bucket, "raced").await;
+        self.is_holding.store(true, Ordering::SeqCst);
+        cause.await;
+        eventually!(SOON, "rhio to wait or to send", is_waiting().await || self.commits("raced") > 0);
+        put(site, bucket, "raced", OWN).await;
+        self.is_holding.store(false, Ordering::SeqCst);
+        eventually!(SOON, "the outcome", is_waiting().await || object().await.as_deref() != Some(OWN));
+        assert_eq!(object().await.as_deref(), Some(OWN), "the application's object is lost");
+        assert_eq!(self.commits("raced"), 0);
+    }
 }
 
 /// A site with one bucket on this server.
@@ -152,15 +166,15 @@ async fn assert_check_names(site: &Cluster, text: &str) {
 async fn originals_wait_for_exclusive(server: Server) {
     let (mut a, mut b, race) = moving(server).await;
     a.rhio.allow_event(CODE);
-    put(&a, "out", "k", "first").await;
     start(&mut a, &mut b).await;
+    race.assert_write_survives(&a, "out", put(&a, "out", "raced", "first")).await;
     wait_for_problem(&a).await;
     assert_check_names(&a, "no conditional DELETE").await;
-    assert_eq!((race.commits("k"), keys(&a, "out").await), (0, vec!["k".to_owned()]));
+    assert_eq!((race.commits("raced"), keys(&a, "out").await), (0, vec!["raced".to_owned()]));
 
     move_to(&mut a, &b, true);
     wait_for_keys(&a, "out", &[]).await;
-    assert_eq!(keys(&b, "inbox").await, ["k"]);
+    assert_eq!(get(&b, "inbox", "raced").await.as_deref(), Some(OWN));
     finish(a, b).await;
 }
 
@@ -212,11 +226,13 @@ async fn a_rewritten_original_moves_from_versioned_minio() {
 
 async fn writes_wait_for_exclusive(server: Server) {
     let (mut a, mut b, race) = subscribing(server).await;
-    b.rhio.allow_event(CODE);
-    put(&a, "out", "k", "first").await;
+    b.rhio.allow_events([CODE, "object-key-taken"]);
     start(&mut a, &mut b).await;
+    race.assert_write_survives(&b, "inbox", put(&a, "out", "raced", "first")).await;
+    put(&a, "out", "k", "first").await;
+    wait_for_obstacle(&b, "k", CODE).await;
     wait_for_problem(&b).await;
-    assert_eq!((race.commits("k"), keys(&b, "inbox").await), (0, Vec::new()));
+    assert_eq!((race.commits("k"), keys(&b, "inbox").await), (0, vec!["raced".to_owned()]));
     if let Server::Garage = server {
         assert_check_names(&b, "Garage has no conditional PUT").await;
     }
