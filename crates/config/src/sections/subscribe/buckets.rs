@@ -60,7 +60,7 @@ keys! {
     /// `keep` or [`follow`](../guides/buckets.md#deletes).
     DELETES: Key<Deletes> = key("subscribe.s3_buckets[].deletes", &DELETE_POLICIES).default("keep");
     /// `follow`, or [`hold`](../guides/restore.md#hold-a-mass-overwrite) a mass overwrite until it is confirmed. The
-    /// default is `hold` with `backup_prefix` or `mirror`, and otherwise `follow`.
+    /// default is `hold` with `backup_prefix` or `mirror`. Otherwise, only a restored source is held.
     OVERWRITES: Key<bool> = key("subscribe.s3_buckets[].overwrites", &HOLDS_OVERWRITES);
     /// Lets edits and deletes of copies [reach the originals](../guides/buckets.md#mirrors). Set it at both sites.
     MIRROR: Key<bool> = key("subscribe.s3_buckets[].mirror", &values::BOOLEAN).default("false");
