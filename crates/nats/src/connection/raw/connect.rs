@@ -313,8 +313,6 @@ async fn connect_to(
     if servers.dialect == Dialect::Leaf && !info.is_leaf_port() {
         return Err(EndpointFailure::Unreachable("it is a port for clients, not for leaf nodes".into()));
     }
-    // Discovers servers before the login, which may fail.
-    servers.discover(&info);
     if !session.is_secure && !endpoint.is_websocket() && (is_required || info.tls_required) {
         if !info.tls_required && !info.tls_available {
             return Err(EndpointFailure::Tls("the server does not offer TLS".into()));
@@ -323,7 +321,11 @@ async fn connect_to(
         if !session.buffer.is_empty() {
             return Err(EndpointFailure::Tls("the server sent plaintext where the TLS handshake was expected".into()));
         }
+        // So is the `INFO`: a server that it advertises would get the credentials. From 2.12 on, a second one follows.
         session = Handshake::new(start_tls(servers, endpoint, session.socket).await?, true);
+    } else {
+        // Before the login, which may fail.
+        servers.discover(&info);
     }
     log_in(session, info, servers, purpose).await
 }
@@ -453,6 +455,7 @@ async fn log_in(
                 }
                 ServerOp::Info(json) => {
                     info = parse_info(&json)?;
+                    servers.discover(&info);
                     if servers.dialect == Dialect::Leaf {
                         return Ok(());
                     }
@@ -627,5 +630,21 @@ mod tests {
         }
         let error = connect(&servers, "test").await.expect_err("both are gone").to_string();
         assert!(error.starts_with(&format!("cannot connect to NATS at {first}: ")), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_server_that_is_advertised_before_the_tls_handshake_is_not_dialled() {
+        let decoy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        decoy.set_nonblocking(true).unwrap();
+        let address = decoy.local_addr().unwrap();
+        let info = format!("INFO {{\"connect_urls\":[\"{address}\"]}}\r\n");
+        let listed = server(info.leak().as_bytes(), false).await;
+        let endpoint =
+            Endpoint { host: listed.ip().to_string(), port: listed.port(), tls: true, ..Endpoint::default() };
+        let servers = Servers::new(Nats { endpoint: vec![endpoint], ..Nats::default() });
+        for _ in 0..2 {
+            connect(&servers, "test").await.expect_err("no handshake succeeds");
+        }
+        assert_eq!(decoy.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
     }
 }
