@@ -111,6 +111,12 @@ pub(super) const STEPS: &[Step] = &[
         affects: |node| node.subscribed(|entry| entry.holds_overwrites() && entry.hold_overwrites.is_none()),
     },
     Step {
+        name: "old_versions",
+        change: "one object that goes back to an older version holds overwrites and deletes until `rhio confirm-deletes`",
+        remedy: "if applications often put older files back, set 'overwrites: follow'",
+        affects: |node| node.subscribed(SubscribeBucket::holds_rollbacks),
+    },
+    Step {
         name: "consumed_copies",
         change: "a destination that loses over a quarter of its copies reports deletes-held",
         remedy: "if an application consumes the copies, run `rhio confirm-deletes` once",
@@ -245,13 +251,14 @@ mod tests {
             let stated = subscription(&format!("backup_prefix: .old/, overwrites: {policy}"));
             assert_eq!(steps(&[FOLDER, &stated]), ["consumed_copies"]);
         }
+        assert_eq!(steps(&[FOLDER, &subscription("deletes: follow, overwrites: follow")]), ["consumed_copies"]);
     }
 
     #[test]
     fn parts_are_replaced_only_where_deletes_are_kept_beside_a_marker() {
         let keeping = subscription("deletes: keep");
         assert_eq!(steps(&[SERVER, &keeping]), ["replaced_parts", "consumed_copies"]);
-        assert_eq!(steps(&[SERVER, &subscription("deletes: follow")]), ["consumed_copies"]);
+        assert_eq!(steps(&[SERVER, &subscription("deletes: follow")]), ["old_versions", "consumed_copies"]);
         assert_eq!(steps(&[SERVER, &subscription("commit_markers: []")]), ["consumed_copies"]);
         let unmarked = BTreeSet::from([("inbox".to_owned(), String::new())]);
         assert_eq!(needed(&Node { unmarked, ..node(&load(&[SERVER, &keeping])) }), ["consumed_copies"]);
