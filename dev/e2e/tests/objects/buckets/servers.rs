@@ -1,7 +1,7 @@
 //! Buckets with versioning, retention, encryption, a policy or a quota. A refused operation is reported with a remedy,
 //! blocks nothing else, and is retried until it is allowed.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use common::buckets::{
     Kind, content, delete, get, keys, linked, pair_of, put, sync, wait_for_keys, wait_for_object, wait_until_gone,
@@ -89,14 +89,17 @@ async fn replicates_into_versioned_minio() {
 }
 
 #[tokio::test]
-async fn a_version_rollback_is_replicated() {
+async fn an_undelete_is_replicated_and_a_version_rollback_once_it_is_confirmed() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, Some("follow")).await;
     let out = a.s3().bucket("out");
     out.keep_versions().await;
     out.put("stays", "stays").await;
     out.put("k", "first").await;
+    let first_written = Instant::now();
     start(&mut a, &mut b).await;
     wait_for_object(&b, "inbox", "k", b"first").await;
+    // S3 times have whole seconds.
+    eventually!(SOON, "the next second", first_written.elapsed() > Duration::from_secs(1));
     out.put("k", "the second").await;
     wait_for_object(&b, "inbox", "k", b"the second").await;
     out.delete("k").await;
@@ -104,7 +107,11 @@ async fn a_version_rollback_is_replicated() {
     // Removes the delete marker, and then the second version.
     out.take_back("k").await;
     wait_for_object(&b, "inbox", "k", b"the second").await;
+    b.rhio.allow_event("overwrites-held");
     out.take_back("k").await;
+    eventually!(SOON, "the hold", b.rhio.get("/health").await.json()["problems"].to_string().contains("old versions"));
+    assert_eq!(get(&b, "inbox", "k").await.unwrap(), b"the second", "no other copy of it is left");
+    b.rhio.cli_ok(&["confirm-deletes", "inbox"]).await;
     wait_for_object(&b, "inbox", "k", b"first").await;
     finish(a, b).await;
 }
