@@ -13,6 +13,8 @@ use testkit::{Bucket, Cluster, LogEvent, ObjectServer, eventually};
 
 use super::{SOON, expect_departures};
 
+use crate::s3_proxy::CONDITIONS_PROBE;
+
 /// An object size that takes a multipart upload even in a release build, which ignores the tests' lower threshold.
 pub const ALWAYS_MULTIPART: usize = (64 << 20) + 5;
 
@@ -138,30 +140,32 @@ pub async fn wait_for_object(cluster: &Cluster, bucket: &str, key: &str, content
 pub const MOVE_STAMP: &str = ".rhio-probe-bucket-moves";
 
 /// All keys of a bucket but the [`MOVE_STAMP`], sorted. In folders, keys must be ordinary file names.
+///
+/// It waits for the deletes and probes in flight, which have temporary objects. Those that stay are part of the result.
 pub async fn keys(cluster: &Cluster, bucket: &str) -> Vec<String> {
-    let mut keys = match cluster.bucket(bucket) {
-        Some(objects) => objects.keys().await,
-        None => files(&cluster.folder().join(bucket)).await,
-    };
-    keys.retain(|key| !key.ends_with(MOVE_STAMP));
-    keys
-}
-
-/// Waits for the deletes in flight, each of which has temporary files. Those that stay are part of the result.
-async fn files(root: &Path) -> Vec<String> {
-    const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
+    const TIMEOUT: Duration = Duration::from_secs(5);
     const POLL_INTERVAL: Duration = Duration::from_millis(10);
-    let is_temporary = |key: &String| key.contains(".rhio~deleting~") || key.contains(".rhio~checked~");
+    const TEMPORARY: [&str; 3] = [".rhio~deleting~", ".rhio~checked~", CONDITIONS_PROBE];
+    let is_temporary = |key: &String| TEMPORARY.iter().any(|name| key.contains(name));
     let started = Instant::now();
     loop {
-        let mut keys = Vec::new();
-        walk(root, root, &mut keys);
-        if !keys.iter().any(is_temporary) || started.elapsed() >= DELETE_TIMEOUT {
-            keys.sort();
+        let mut keys = match cluster.bucket(bucket) {
+            Some(objects) => objects.keys().await,
+            None => files(&cluster.folder().join(bucket)),
+        };
+        if !keys.iter().any(is_temporary) || started.elapsed() >= TIMEOUT {
+            keys.retain(|key| !key.ends_with(MOVE_STAMP));
             return keys;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+fn files(root: &Path) -> Vec<String> {
+    let mut keys = Vec::new();
+    walk(root, root, &mut keys);
+    keys.sort();
+    keys
 }
 
 fn walk(root: &Path, folder: &Path, keys: &mut Vec<String>) {

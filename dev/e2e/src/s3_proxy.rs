@@ -22,7 +22,7 @@ pub use provider::Provider;
 pub use response::Response;
 
 /// The name of the object with which rhio tests conditional requests.
-const CONDITIONS_PROBE: &str = ".rhio-probe-bucket-conditions";
+pub const CONDITIONS_PROBE: &str = ".rhio-probe-bucket-conditions";
 
 /// The parts of a request that rules match on.
 #[derive(Clone, Debug)]
