@@ -26,7 +26,15 @@ pub fn bytes(number: u64) -> String {
     let size = ByteSize(number).display().iec();
     let with_decimal = format!("{size:.1}");
     let is_below_ten = with_decimal.find('.') == Some(1);
-    if is_below_ten { with_decimal } else { format!("{size:.0}") }
+    if is_below_ten {
+        return with_decimal;
+    }
+    let rounded = format!("{size:.0}");
+    // Rounding may have reached the next unit.
+    match rounded.strip_prefix("1 ") {
+        Some(unit) if number > 1 => format!("1.0 {unit}"),
+        _ => rounded,
+    }
 }
 
 /// A number of seconds, in its two largest units: `3 s`, `4 min 12 s`, `2 d 3 h`. `?` for an invalid value.
@@ -95,8 +103,8 @@ mod tests {
 
     #[test]
     fn bytes_have_units() {
-        let shown: Vec<_> = [0, 1023, 1024, 1_048_575, 58_720_256, 5_872_025, u64::MAX].map(bytes).into();
-        assert_eq!(shown, ["0 B", "1023 B", "1.0 KiB", "1.0 MiB", "56 MiB", "5.6 MiB", "16 EiB"]);
+        let shown: Vec<_> = [0, 1, 1023, 1024, 1_048_064, 58_720_256, 5_872_025, u64::MAX].map(bytes).into();
+        assert_eq!(shown, ["0 B", "1 B", "1023 B", "1.0 KiB", "1.0 MiB", "56 MiB", "5.6 MiB", "16 EiB"]);
     }
 
     #[test]
