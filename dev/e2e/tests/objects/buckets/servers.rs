@@ -73,11 +73,12 @@ async fn replicates_into_versioned_seaweedfs() {
     replicates_into_a_versioned_bucket(a, b, inbox).await;
 }
 
-/// versitygw treats a deleted object as existing.
+/// versitygw treats a deleted object as existing, and its version ids cannot take the condition's place.
 #[tokio::test]
 #[ignore = "needs versitygw: make test-all"]
 async fn replicates_into_versioned_versitygw() {
-    let (a, b, inbox) = into(ObjectServer::versity_with_versions().await).await;
+    let (a, mut b, inbox) = into(ObjectServer::versity_with_versions().await).await;
+    b.declare_exclusive();
     replicates_into_a_versioned_bucket(a, b, inbox).await;
 }
 
@@ -322,6 +323,8 @@ async fn a_shadowing_key_is_reported_until_the_conflict_ends() {
 #[ignore = "needs MinIO: make test-all"]
 async fn an_object_shadowed_at_the_author_is_not_deleted() {
     let (mut a, mut b) = pair_of(Kind::Minio, Kind::S3, Some("follow")).await;
+    // SeaweedFS rejects `If-None-Match` for `d` while `d/e` exists.
+    b.declare_exclusive();
     for key in ["d/e", "goes"] {
         put(&a, "out", key, key).await;
     }

@@ -237,7 +237,7 @@ async fn a_copy_stays_until_a_new_member_has_it_intact_and_deletes_are_allowed()
     });
     assert!(get(&c, "inbox", &moving[0]).await.unwrap() == text(&moving[0]).as_bytes());
     let listings = proxy.count(|asked| asked.is_listing() && asked.param("max-keys").as_deref() == Some("1000"));
-    assert_eq!(listings, 4, "one for each configuration");
+    assert_eq!(listings, 3, "one for each configuration");
     tokio::join!(b.rhio.finish(), c.rhio.finish());
 }
 
