@@ -19,6 +19,7 @@ CONSUMERS = {"consumers": ["*"]}
 # The retention of each stream.
 STREAMS = {"orders": "limits", "jobs": "workqueue"}
 BUCKET_MIRRORS = {"create": True, "mirror": True, "deletes": "follow"}
+BUCKET_STAMP = ".rhio-probe-bucket-stamp-"
 OTHER = dict(zip(SIDES, reversed(SIDES), strict=True))
 
 
@@ -145,7 +146,8 @@ def test_a_site_moves_there_and_back(cluster, install):
         states = {stream: api(site, f"STREAM.INFO.{stream}")["state"] for stream in STREAMS}
         ranges = {stream: (state["first_seq"], state["last_seq"]) for stream, state in states.items()}
         assert ranges == {"orders": (1, 6), "jobs": (4, 6)}, site.name
-        objects = {key: site.s3.get(BUCKET, key) for key in site.s3.modification_times(BUCKET)}
+        keys = [key for key in site.s3.modification_times(BUCKET) if not key.startswith(BUCKET_STAMP)]
+        objects = {key: site.s3.get(BUCKET, key) for key in keys}
         assert objects == {"latest": b"3", "turn-3": b"3"}, site.name
     if install is install_operator:
         declared.wait_until_ready(*pair.sites)
