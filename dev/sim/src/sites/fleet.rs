@@ -152,7 +152,8 @@ impl Fleet {
         let site = &mut self.sites[me];
         if now == site.starts_at && self.topology.has_discovery() {
             site.book.set_known(&site.known);
-            let (version, known) = (site.book.next_version(now), AllowedPeers::Listed(site.known.clone()));
+            let version = site.book.next_version(now);
+            let known = AllowedPeers::Listed(site.known.clone());
             let salt = std::array::from_fn(|_| self.rng.bits() as u8);
             let record = PeerRecord::new(version, &known, salt, &[address(me)]);
             site.book.set_own(SignedPeerRecord::sign(&site.signing, record), now);

@@ -44,7 +44,9 @@ struct Stream {
 impl Stream {
     fn new(seed: u64, has_faults: bool) -> Self {
         let rng = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-        let (present, answers, bursts) = (vec![0; 3], Vec::new(), Vec::new());
+        let present = vec![0; 3];
+        let answers = Vec::new();
+        let bursts = Vec::new();
         Self { rng, has_faults, late: false, is_queue: false, present, in_flight: 0, answers, leaderless: 0, bursts }
     }
 

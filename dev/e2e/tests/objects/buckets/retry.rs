@@ -199,7 +199,9 @@ async fn throttling_limits_the_requests_in_flight() {
 async fn a_copy_and_a_completion_may_outlast_the_stall_timeout() {
     let stall = Duration::from_secs(2);
     let s3 = proxied(stall).await;
-    let (metadata, source, copy) = (ObjectMetadata::default(), key("k"), key("copy"));
+    let metadata = ObjectMetadata::default();
+    let source = key("k");
+    let copy = key("copy");
     let value = || Content::from_bytes("v".into());
     let etag = s3.bucket.put(&source, value(), &metadata, &Condition::None).await.expect("it is stored").what;
     let upload = s3.bucket.begin(&key("parts"), &metadata).await.expect("it begins");

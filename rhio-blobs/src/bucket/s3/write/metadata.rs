@@ -214,7 +214,8 @@ mod tests {
             ("x-amz-meta-c", "c"),
         ];
         let attributes = Attributes::keep(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        let (key, object) = (ObjectKey::new("k").unwrap(), ObjectMetadata { attributes, ..ObjectMetadata::default() });
+        let key = ObjectKey::new("k").unwrap();
+        let object = ObjectMetadata { attributes, ..ObjectMetadata::default() };
         let metadata = || Metadata::new("b", &key, &object);
 
         let mut tags = metadata();
